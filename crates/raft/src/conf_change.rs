@@ -128,3 +128,16 @@ fn record(bytes: &[u8], at: usize) -> Option<(u64, u64, &[u8], usize)> {
     MembershipChange::decode(&content[HEADER_LEN..]).ok()?;
     Some((index, term, &content[HEADER_LEN..], at + end + 4))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_with_an_address_is_read_as_it_was_written() {
+        let peer = crate::Peer { id: crate::PeerId(4), address: "broker-d:40911".into() };
+        let change = MembershipChange::AddLearner(peer).encode();
+        let bytes = encode(7, 3, &change);
+        assert_eq!(record(&bytes, 0), Some((7, 3, &change[..], bytes.len())));
+    }
+}

@@ -572,6 +572,7 @@ mod tests {
     #[test]
     fn the_last_byte_that_is_not_zero_is_found_wherever_it_stands() {
         assert_eq!(last_not_zero(&[]), None);
+        assert_eq!(last_not_zero(&[7, 7, 0]), Some(1));
         for len in [1, 255, 256, 257, 1000] {
             assert_eq!(last_not_zero(&vec![0; len]), None, "{len}");
             for at in 0..len {

@@ -176,6 +176,8 @@ mod tests {
                 assert!(handles.count() <= 4);
             }
         }
+        lock(&handles.open).close_half();
+        assert_eq!(handles.count(), 2);
         handles.forget_owner(1);
         handles.forget(FileKey { owner: 2, base: 19 });
         assert_eq!(handles.count(), 0);

@@ -214,3 +214,24 @@ impl IndexBuilder {
         pages.finish(name, ObjectHeader { segments: self.segments, ..head })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_deletion_removes_only_the_older_queues_of_its_topic() {
+        let queues = [("deleted", 0, 90), ("deleted", 1, 110), ("other", 0, 80)].map(
+            |(topic, queue, last)| {
+                (
+                    (topic.into(), queue),
+                    QueueState { start: last, first: 0, end: 1, last, time: Millis(0) },
+                )
+            },
+        );
+        let mut builder = IndexBuilder::new(LogPosition::root(0), queues.into_iter());
+        builder.delete("deleted".into(), 100);
+        let kept: Vec<_> = builder.rows.into_keys().collect();
+        assert_eq!(kept, [("deleted".into(), 1), ("other".into(), 0)]);
+    }
+}

@@ -4,6 +4,7 @@ use skua_protocol::{Command, ResponseCode};
 
 use super::*;
 use crate::group_queue::GroupQueue;
+use crate::request::pop_tests;
 use crate::test_broker::{TestBroker, poll, ready};
 
 /// A master and its slave. Each has the other's address.
@@ -226,4 +227,24 @@ fn epochs_only_grow() {
     let test = TestBroker::with("brokerRole=SLAVE\nbrokerId=1\n");
     test.broker.set_master(Some(3), |_| {});
     drop(test.broker.lead(2, crate::LogCompleteness::Clean, test.now));
+}
+
+#[test]
+fn a_forwarded_long_poll_begins_again_at_the_broker_that_takes_over() {
+    let (a, b) = pair();
+    lock(&b.asked.others)
+        .insert(b.broker.identity.address.clone(), (b.broker.clone(), b.peer.clone()));
+    b.broker.forward_to_master();
+    b.broker.set_master(None, |master| master.address = Some("a".to_owned()));
+    drop(b.broker.set_takeover(Some(TakeoverPhase::Forwarding)));
+    let mut pop = pop_tests::request(1);
+    (pop.poll_time, pop.born_time) = (15_000, b.now.0);
+    let Err(waiting) = b.start(&b.peer, Command::request(&pop)) else {
+        panic!("there is no message yet")
+    };
+    b.copy_log(&a);
+    drop(b.broker.lead(0, crate::LogCompleteness::Clean, b.now).expect("it has the whole log"));
+    assert_eq!(b.send("T", 0, "", "new").code, 0);
+    b.dispatch();
+    assert_eq!(pop_tests::bodies(&ready(waiting)), ["new"]);
 }

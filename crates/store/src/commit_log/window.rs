@@ -219,3 +219,27 @@ impl CommitLog {
         self.appended() <= next && self.hot.load().last().is_none_or(|last| last.range.end <= next)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::{Disk, SimDisk};
+    use crate::handles::FileHandleCache;
+    use crate::{FileSize, StoreOptions};
+
+    #[test]
+    fn the_next_window_is_prepared_when_the_active_one_is_half_full() {
+        let mut options = StoreOptions::new("/store");
+        (options.commit_log_file_size, options.window_bytes) =
+            (FileSize::Exactly(1 << 20), 64 << 10);
+        let disk: Arc<dyn Disk> = Arc::new(SimDisk::new(1));
+        let handles = Arc::new(FileHandleCache::new(Arc::clone(&disk), 4));
+        let log = CommitLog::open(&options, disk, handles).expect("nothing fails");
+        log.add_file(0).expect("nothing fails");
+        for (quarters, is_prepared) in [(1, false), (3, true)] {
+            log.start_at(log.window_size / 4 * quarters, 0);
+            log.prepare(&|_| Ok(())).expect("nothing fails");
+            assert_eq!(lock(&log.prepared).is_some(), is_prepared);
+        }
+    }
+}

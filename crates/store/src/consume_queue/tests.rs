@@ -3,6 +3,8 @@ use std::sync::Arc;
 
 use skua_protocol::QueueId;
 
+use super::batch::BatchQueueEntry;
+use super::extension::ExtensionUnit;
 use super::{ConsumeQueueEntry, ConsumeQueues, RawQueueEntry};
 use crate::StoreOptions;
 use crate::commit_log::CommitLog;
@@ -22,6 +24,9 @@ fn queues(disk: &SimDisk) -> ConsumeQueues {
 fn queues_of_log(disk: &SimDisk, min: u64) -> ConsumeQueues {
     let mut options = StoreOptions::new("/store");
     options.consume_queue_file_size = FileSize::Exactly(FILE_SIZE);
+    options.extension_file_size = FileSize::Exactly(100);
+    options.batch_queue_file_size = FileSize::Exactly(2 * 46);
+    options.batch_topics = vec!["Batch".to_owned()];
     options.queue_tail_entries = 3;
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
     let handles = Arc::new(FileHandleCache::new(Arc::clone(&disk), 4));
@@ -211,4 +216,92 @@ fn the_first_offset_follows_the_log_into_what_is_in_memory_alone() {
     disk.set_faults(DiskFaults { no_space: true, ..DiskFaults::default() });
     queues.correct_min(&queue).expect("nothing is written");
     assert_eq!((queue.min(), queue.max()), (2, 3));
+}
+
+#[test]
+fn each_unwritten_entry_is_found_in_memory() {
+    let queues = queues(&SimDisk::new(1));
+    let queue = queues.get("TopicA", QUEUE).expect("readable");
+    queues.put(&queue, 0, &[slot(0)]).expect("nothing fails");
+    queues.flush(0).expect("nothing fails");
+    queues.put(&queue, 1, &[slot(10), slot(20)]).expect("nothing fails");
+    let found = [0, 1, 2, 3].map(|index| queue.state().in_memory_alone(index, 3));
+    assert_eq!(found, [None, Some(slot(10)), Some(slot(20)), None]);
+}
+
+#[test]
+fn an_entry_of_an_expired_record_is_not_trusted_after_a_read_error() {
+    let disk = SimDisk::new(1);
+    let queues = queues_of_log(&disk, 1000);
+    let queue = queues.get("TopicA", QUEUE).expect("readable");
+    let slots: Vec<_> = (0..6).map(|number| slot(number * 10)).collect();
+    queues.put(&queue, 0, &slots).expect("nothing fails");
+    assert!(queues.matches_record(&queue, 5).expect("readable"));
+    queues.handles.forget_owner(queue.owner());
+    disk.set_faults(DiskFaults { refused_name: Some("0".repeat(20)), ..DiskFaults::default() });
+    assert!(queues.matches_record(&queue, 5).is_err());
+}
+
+/// Adds an entry whose unit has `len` bytes. Returns the position of the unit, if it is stored.
+fn put_unit(queues: &ConsumeQueues, len: usize) -> Option<i64> {
+    let queue = queues.get("TopicA", QUEUE).expect("readable");
+    let index = queue.max();
+    let units = [ExtensionUnit { tags_code: 7, store_time: 1, bits: vec![5; len - 20].into() }];
+    queues.put_with(&queue, index, &[slot(index * 10)], &units).expect("nothing fails");
+    queues.write_out(&queue, &mut queue.state()).expect("nothing fails");
+    let address = queues.slot(&queue, index).expect("readable").tags_code;
+    let found = queues.unit(&queue, address, BlockingMode::ForDisk).expect("readable")?;
+    assert_eq!([found], units);
+    Some(address.wrapping_sub(i64::MIN))
+}
+
+#[test]
+fn extension_units_keep_their_bits_and_leave_room_for_the_end_mark() {
+    let queues = queues(&SimDisk::new(1));
+    let positions = [30, 30, 40, 97, 96].map(|len| put_unit(&queues, len));
+    assert_eq!(positions, [Some(0), Some(30), Some(100), None, Some(200)]);
+    let queue = queues.get("TopicA", QUEUE).expect("readable");
+    assert_eq!(queue.state().extension.as_ref().expect("it has units").dirty, Some(0..296));
+}
+
+#[test]
+fn a_loaded_extension_continues_after_its_last_unit_even_if_that_is_lost() {
+    let disk = SimDisk::new(1);
+    let queues = queues(&disk);
+    let queue = queues.get("TopicA", QUEUE).expect("readable");
+    queues.continue_queue_at(&queue, 7).expect("nothing fails");
+    assert_eq!(put_unit(&queues, 30), Some(0));
+    queue.state().extension = None;
+    assert_eq!(put_unit(&queues, 30), Some(30));
+
+    queue.state().extension = None;
+    queues.handles.forget_owner(ConsumeQueues::extension_owner(&queue));
+    disk.remove_dir(&queues.extension_dir("TopicA")).expect("nothing fails");
+    assert_eq!(put_unit(&queues, 30), Some(100));
+}
+
+/// An entry of three messages.
+fn batch(physical_offset: u64, first: u64) -> BatchQueueEntry {
+    BatchQueueEntry { physical_offset, size: 10, tags_code: 7, store_time: 1, first, messages: 3 }
+}
+
+#[test]
+fn a_batch_queue_starts_again_when_its_topic_was_created_again() {
+    let queues = queues(&SimDisk::new(1));
+    let queue = queues.get("Batch", QUEUE).expect("readable");
+    queues
+        .put_batches(&queue, &[batch(0, 0), batch(10, 3), batch(1000, 0)])
+        .expect("nothing fails");
+    assert_eq!((queue.min(), queue.max()), (0, 3));
+}
+
+#[test]
+fn a_gap_of_queue_offsets_between_two_batch_files_is_no_damage() {
+    let disk = SimDisk::new(1);
+    let before = queues(&disk);
+    let queue = before.get("Batch", QUEUE).expect("readable");
+    before.put_batches(&queue, &[batch(0, 0), batch(10, 3), batch(20, 9)]).expect("nothing fails");
+    let expired = queues_of_log(&disk, 100);
+    expired.trust_before(100);
+    assert_eq!(expired.get("Batch", QUEUE).expect("readable").max(), 12);
 }

@@ -361,3 +361,17 @@ impl WindowsInUse {
         Ok(writer)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_space_until_a_limit_leaves_out_used_and_reserved_bytes() {
+        let space = DiskSpace { total: 1100, free: 700, available: 600 };
+        assert_eq!(
+            [30, 40, 75, 100].map(|percent| space.available_until(percent)),
+            [0, 0, 350, 600]
+        );
+    }
+}

@@ -521,3 +521,21 @@ impl DiskFile for RealFile {
         self.file.sync_data().map_err(|e| self.error("sync", e))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_keeps_its_identity_in_a_move_and_a_copy_gets_another() {
+        let folder = tempfile::tempdir().expect("there is space");
+        let [first, moved, copy] = ["first", "moved", "copy"].map(|name| folder.path().join(name));
+        std::fs::write(&first, "x").expect("writable");
+        let identity = RealDisk.identity(&first).expect("the file exists");
+        std::fs::copy(&first, &copy).expect("writable");
+        std::fs::rename(&first, &moved).expect("writable");
+        assert_eq!(RealDisk.identity(&moved), Some(identity));
+        assert_ne!(RealDisk.identity(&copy), Some(identity));
+        assert_eq!(RealDisk.identity(&first), None);
+    }
+}

@@ -51,6 +51,8 @@ pub struct DiskFaults {
     pub refused_name: Option<String>,
     /// Available bytes that the disk reports, of 2^40. `None`: the real number.
     pub available: Option<u64>,
+    /// The disk reports no available bytes for this folder.
+    pub full_folder: Option<PathBuf>,
 }
 
 /// Syncs that do not return until the stall is taken away.
@@ -415,7 +417,9 @@ impl Disk for SimDisk {
         self.run("ask the space of", path, |state| {
             let total = 1 << 40;
             let used = state.names.values().map(|inode| state.inodes[*inode].content.len() as u64);
-            let available = if state.faults.no_space { 0 } else { total - used.sum::<u64>() };
+            let is_full =
+                state.faults.no_space || state.faults.full_folder.as_deref() == Some(path);
+            let available = if is_full { 0 } else { total - used.sum::<u64>() };
             let available = state.faults.available.unwrap_or(available).min(total);
             Ok(DiskSpace { total, available, free: available })
         })

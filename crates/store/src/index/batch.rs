@@ -168,3 +168,14 @@ pub(super) fn rebuild_slots(
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn near_slots_share_a_run() {
+        let found: Vec<_> = runs(&[1, 1, 2, 1_000_000, 1_000_001], |slot| *slot).collect();
+        assert_eq!(found, [&[1, 1, 2][..], &[1_000_000, 1_000_001]]);
+    }
+}

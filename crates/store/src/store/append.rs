@@ -421,3 +421,20 @@ fn receipt(
     LAST_APPEND_END.set(end.0);
     AppendReceipt { physical_offset, queue_offset, size: size as u32, end, store_timestamp, epoch }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_small_buffer_is_kept_for_the_next_append() {
+        for (len, kept) in [(100, 100), (REUSED_BUFFER_LEN_MAX + 1, 0)] {
+            let result = Store::with_buffer(|buffer| {
+                *buffer = vec![0; len];
+                Ok(())
+            });
+            result.expect("nothing fails");
+            assert_eq!(ENCODE_BUFFER.take().capacity(), kept);
+        }
+    }
+}

@@ -656,3 +656,22 @@ impl Store {
         log.into_iter().chain(root).max_by_key(DiskSpace::used_percent)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::{DiskFaults, SimDisk};
+    use crate::{FileSize, StoreOptions};
+
+    #[test]
+    fn the_emptiest_folder_of_the_log_counts() {
+        let (disk, mut options) = (SimDisk::new(1), StoreOptions::new("/store"));
+        (options.commit_log, options.commit_log_more) = ("/a".into(), vec!["/b".into()]);
+        options.commit_log_file_size = FileSize::Exactly(4096);
+        let store = Store::open(options, Arc::new(disk.clone()), Millis(1)).expect("opens");
+        for (full, counts) in [("/a", false), ("/b", false), ("/store", true)] {
+            disk.set_faults(DiskFaults { full_folder: Some(full.into()), ..DiskFaults::default() });
+            assert_eq!(store.fuller_space(85).expect("readable").available == 0, counts, "{full}");
+        }
+    }
+}

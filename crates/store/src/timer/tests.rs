@@ -524,3 +524,19 @@ fn a_timer_that_is_promoted_just_before_its_sleep_does_not_sleep() {
     timer.set_delivers(true);
     assert!(sleep().is_zero());
 }
+
+#[test]
+fn a_paused_timer_copies_no_messages() {
+    let mut world = World::new(1);
+    let timer = world.open().expect("nothing fails");
+    world.put("waiting", NOW + 5 * PRECISION, None);
+    damage::pass(&mut world, &timer, 0);
+    let mut work = lock(&timer.work);
+    work.relocate_before = world.fake.appended();
+    for is_paused in [true, false] {
+        lock(&timer.shared).is_paused = is_paused;
+        let has_worked =
+            timer.relocate(&mut work, &world.fake, Millis(NOW)).expect("nothing fails");
+        assert_eq!(has_worked, !is_paused);
+    }
+}

@@ -305,3 +305,19 @@ fn a_member_that_has_a_revived_message_has_its_new_retry_topic() {
     elect(&b, 2);
     assert!(b.broker.tables.topics.contains(&retries));
 }
+
+#[test]
+fn a_topic_that_nobody_agreed_on_leaves_the_file_of_topics() {
+    let is_in_file = |at: &TestBroker| {
+        at.broker.tables.topics.export().expect("the disk works");
+        let file = at.store.config_files().read("topics.json").expect("the disk works");
+        String::from_utf8_lossy(&file.expect("it is there")).contains("Lost")
+    };
+    let (mut a, _b) = pair(MEMBER);
+    let _answer = a.start(&a.peer, make_topic("Lost", 1));
+    a.run_after(LINGER_MS);
+    assert!(is_in_file(&a));
+    step_down(&a);
+    a.run_after(LINGER_MS);
+    assert!(!is_in_file(&a));
+}

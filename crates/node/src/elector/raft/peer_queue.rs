@@ -233,3 +233,18 @@ pub(crate) async fn send_all(
         (wait, pause) = (pause, (pause * 2).min(BACKOFF_MAX));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_waiting_frames_count_for_the_limit() {
+        let (queue, (stream, _peer)) = (PeerQueue::default(), tokio::io::duplex(25));
+        queue.out().stream = Some(Box::new(stream));
+        for waiting in [0, 0, 10, 20] {
+            queue.send(vec![1; 10]);
+            assert_eq!(queue.out().bytes, waiting);
+        }
+    }
+}

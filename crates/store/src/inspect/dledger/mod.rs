@@ -74,8 +74,6 @@ pub struct DLedgerEntry<'a> {
 pub struct DLedgerEnd {
     /// Index and term of the last entry.
     pub last: Option<(u64, i64)>,
-    /// Position after the last entry.
-    pub position: u64,
     /// Number of bytes after it that are not zero and form no whole entry.
     pub torn: u64,
 }
@@ -201,7 +199,6 @@ impl DLedger {
         for (nth, data) in self.files.iter().enumerate() {
             let mut pieces = LogChunkReader::new(self.open(data)?);
             let mut at = if nth == 0 { self.first_in(&*pieces.file)? } else { 0 };
-            end.position = data.base + at;
             while at < self.file_size {
                 let room = self.file_size - at;
                 let position = data.base + at;
@@ -220,7 +217,6 @@ impl DLedger {
                                 visit(&DLedgerEntry { index, term, physical_offset, record })?;
                                 end.last = Some((index, term));
                                 at += head.size as u64;
-                                end.position = data.base + at;
                                 continue;
                             }
                             Err(reason) => reason,
@@ -232,7 +228,6 @@ impl DLedger {
                 end.torn = self.torn(&mut pieces, nth, at, end.last, reason)?;
                 return Ok(end);
             }
-            end.position = data.base + self.file_size;
         }
         let noted = self.committed.unwrap_or(0);
         if self.committed.is_some() && end.last.is_none_or(|(index, _)| index < noted) {

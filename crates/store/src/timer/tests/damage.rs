@@ -162,3 +162,21 @@ fn a_rebuild_does_not_repeat_a_message_that_was_stored_again_and_has_rolled() {
     pass(&mut world, &timer, 100 * PRECISION);
     world.check();
 }
+
+#[test]
+fn the_wheel_is_rebuilt_if_java_has_left_a_snapshot() {
+    let mut world = World::new(1);
+    let timer = world.open().expect("nothing fails");
+    world.put("waiting", NOW + 5 * PRECISION, None);
+    pass(&mut world, &timer, 0);
+    timer.close(&world.fake, Millis(NOW)).expect("nothing fails");
+    let (disk, path) = (&world.fake.disk, Path::new("/store/timerwheel"));
+    let wheel = disk.read_whole(path).expect("readable").expect("it is there");
+    disk.write_whole(Path::new("/store/timerwheel.52"), &wheel).expect("writable");
+    // The slot has a wrong number of messages.
+    let slot = wheel.chunks(32).position(|slot| slot[27] == 1).expect("one slot is used");
+    disk.damage(path, slot as u64 * 32 + 27, &[9]);
+    let timer = world.open().expect("nothing fails");
+    timer.close(&world.fake, Millis(NOW)).expect("nothing fails");
+    assert_eq!(disk.read_whole(path).expect("readable"), Some(wheel));
+}
