@@ -98,6 +98,25 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         },
     },
     KnownFault {
+        name: "a slave cannot follow a master that was restored to before its first file",
+        seed: 761,
+        anomalies: OUTAGE,
+        matches: |it| {
+            it.plan.faults.contains(&Fault::CopyRestored)
+                && it.logged(EVER, EVER, "the logs have no record in common")
+        },
+    },
+    KnownFault {
+        name: "a drain waits for a group that keeps its own offsets",
+        seed: 5724,
+        anomalies: &[NoRecovery, FailedCommand],
+        matches: |it| {
+            let mut own =
+                it.plan.groups.iter().filter(|group| group.mode == ConsumeMode::OwnOffsets);
+            own.any(|group| { let wait = format!("group {} has not consumed", group.name); it.has(EVER, 0, |what| matches!(what, EventKind::Note(text) if text.contains("Undoing") && text.contains(&wait))) })
+        },
+    },
+    KnownFault {
         name: "messages look absent during a pause",
         seed: 31,
         anomalies: &[StaleRead],
