@@ -17,7 +17,7 @@ use crate::client::{Client, producer, witness};
 use crate::cluster::Cluster;
 use crate::drain;
 use crate::machine::Machine;
-use crate::plan::{BrokerTopology, Fault, FlushMode, LIMITS};
+use crate::plan::{BrokerTopology, Fault, Feature, FlushMode, LIMITS};
 use crate::servers::RAFT_PORT;
 use crate::tiered::BUCKET_URL;
 use crate::world::channel::Signal;
@@ -245,6 +245,7 @@ impl Operator {
             };
             // Another fault could take that broker away before this one has its messages.
             let is_kept = cluster.plan.faults.iter().all(|fault| *fault == Fault::CopyRestored)
+                && !cluster.plan.has(Feature::CrashesInRecovery)
                 && cluster.replicas().iter().any(has_all);
             let lacks_since = (!is_kept).then_some(copied_at);
             self.note(EventKind::Restored { machine: machine.name.clone(), lacks_since });

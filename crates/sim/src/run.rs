@@ -87,7 +87,8 @@ fn missing_pause(events: &[Event], pause_ms: i64) -> Option<String> {
             EventKind::Read { messages, .. } => {
                 for (message, position) in messages {
                     if let Some(&(old, read_at)) = pulled.get(&(*topics.get(message)?, position))
-                        && old != message
+                        // A deposed master can still have an older message there.
+                        && old < message
                         && pause_ends < read_at
                     {
                         return Some(format!("{message} has replaced {old} without a pause"));

@@ -117,6 +117,18 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         },
     },
     KnownFault {
+        name: "the store stops because its next log file exists after a failed call",
+        seed: 1233,
+        anomalies: &[NeedlessPause],
+        matches: |it| it.logged(EVER, 0, "entity already exists"),
+    },
+    KnownFault {
+        name: "replication stops at damage that has no checksum",
+        seed: 6378,
+        anomalies: OUTAGE,
+        matches: |it| it.logged(EVER, EVER, "and one copy is damaged"),
+    },
+    KnownFault {
         name: "messages look absent during a pause",
         seed: 31,
         anomalies: &[StaleRead],
