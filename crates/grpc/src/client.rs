@@ -429,7 +429,8 @@ impl Client {
     pub(crate) fn end(&self) -> Vec<InFlightMessage> {
         let mut state = self.state();
         state.has_ended = true;
-        std::mem::take(&mut state.in_flight).into_values().collect()
+        // A fixed order lets a seed of the simulation repeat its history.
+        BTreeMap::from_iter(std::mem::take(&mut state.in_flight)).into_values().collect()
     }
 
     /// The first receipts and the brokers of the messages whose invisible time ends within `ahead_ms`.
@@ -448,6 +449,7 @@ impl Client {
         let ends =
             |it: &InFlightMessage| !it.may_be_lost() && it.handle.visible_at() - now.0 < ahead_ms;
         let ending = state.in_flight.iter().filter(|(_, in_flight)| ends(in_flight));
+        let ending = BTreeMap::from_iter(ending).into_iter();
         ending.map(|(first, in_flight)| (first.clone(), in_flight.handle.broker.clone())).collect()
     }
 

@@ -4,7 +4,7 @@
 //! of the remoting protocol, and a proxy keeps nothing that another proxy would need.
 //! Each user, else each address, gets a share of the connections that a proxy can open.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
@@ -53,7 +53,7 @@ const CONNECTIONS_PER_BROKER_MAX: u64 = 27_000;
 pub(crate) struct ClusterBackend(Arc<ClusterState>);
 
 /// Clients with their connections.
-type ConnectionsByClient = HashMap<ConnectionId, (Weak<dyn Peer>, Arc<ClientConnections>)>;
+type ConnectionsByClient = BTreeMap<ConnectionId, (Weak<dyn Peer>, Arc<ClientConnections>)>;
 
 /// The connections of one client. They close when the client is gone and its last request has ended.
 struct ClientConnections {

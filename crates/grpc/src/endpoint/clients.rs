@@ -210,7 +210,9 @@ impl Endpoint {
     pub fn run_due(self: &Arc<Self>) {
         let now = self.runtime.now();
         let mut gone = std::mem::take(&mut *lock(&self.forgotten));
-        let clients: Vec<_> = read_lock(&self.clients).values().cloned().collect();
+        let mut clients: Vec<_> = read_lock(&self.clients).values().cloned().collect();
+        // A fixed order lets a seed of the simulation repeat its history.
+        clients.sort_unstable_by_key(|client| client.id());
         let mut due = BTreeMap::<String, ReceiptRenewals>::new();
         for client in clients {
             client.expire_calls(now);
