@@ -48,7 +48,7 @@ pub(crate) struct Machine {
     pub ip: Ipv4Addr,
     history: &'static History,
     state: Mutex<State>,
-    /// The earliest time at which its last pause can have begun.
+    /// Its last pause started at this time or later.
     pause_began: Mutex<Option<i64>>,
 }
 
