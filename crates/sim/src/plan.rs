@@ -371,10 +371,21 @@ pub(crate) fn log_uniform(dice: &mut Random, least: i64, most: i64) -> i64 {
     from + dice.below((most.min(2 * from) - from + 1).max(1) as u64) as i64
 }
 
+/// The last twelve digits of a seed choose the plan. The whole seed chooses the schedule: the times and
+/// targets of faults, the delays of the network, and the order of tasks.
+const PLAN_COUNT: u64 = 1_000_000_000_000;
+
 impl SimulationPlan {
     pub fn of(seed: u64) -> Self {
-        let plan = Self::of_brokers(BrokerTopology::BY_LAST_DIGIT[(seed % 10) as usize], seed);
-        if Random(seed).one_in(2) { plan.shortened() } else { plan }
+        let number = seed % PLAN_COUNT;
+        let brokers = BrokerTopology::BY_LAST_DIGIT[(seed % 10) as usize];
+        let plan = Self { seed, ..Self::of_brokers(brokers, number) };
+        if Random(number).one_in(2) { plan.shortened() } else { plan }
+    }
+
+    /// The plan of a seed, first with its own schedule and then with other ones.
+    pub fn schedules_of(seed: u64) -> impl Iterator<Item = Self> {
+        (0..).map(move |nth| Self::of(seed + nth * PLAN_COUNT))
     }
 
     pub fn of_brokers(brokers: BrokerTopology, seed: u64) -> Self {

@@ -11,6 +11,9 @@ use skua_checker::{Event, EventKind, Impairment, Mode, Operation, ShutdownKind, 
 use skua_sim::plan::{BrokerTopology, ConsumeMode, Fault, SimulationPlan};
 use skua_sim::run::{RunOutcome, run};
 
+/// The most schedules with which the plan of a known fault is run.
+const SCHEDULES_MAX: u64 = 50;
+
 struct KnownFault {
     name: &'static str,
     /// A seed that shows it.
@@ -385,12 +388,18 @@ pub(crate) fn names(plan: &SimulationPlan, outcome: &RunOutcome) -> BTreeSet<&'s
     outcome.violations.iter().filter_map(|violation| explain(plan, outcome, violation)).collect()
 }
 
+/// `ONLY=TEXT` tries only the faults with this text in their names, and `SCHEDULES=n` tries longer.
 #[test]
-fn each_known_fault_still_shows_with_its_seed() {
-    let shows = |fault: &&KnownFault| {
-        let plan = SimulationPlan::of(fault.seed);
-        names(&plan, &run(&plan)).contains(fault.name)
-    };
-    let gone = Vec::from_iter(KNOWN_FAULTS.iter().filter(|it| !shows(it)).map(|it| it.name));
-    assert!(gone.is_empty(), "if these are not mended, take new seeds from a search: {gone:?}");
+fn each_known_fault_still_shows_with_its_plan() {
+    let only = std::env::var("ONLY").unwrap_or_default();
+    let schedules = skua_seeds::number("SCHEDULES").unwrap_or(SCHEDULES_MAX) as usize;
+    let mut gone = Vec::new();
+    for KnownFault { name, seed, .. } in KNOWN_FAULTS.iter().filter(|it| it.name.contains(&only)) {
+        let mut plans = SimulationPlan::schedules_of(*seed).take(schedules).zip(1..);
+        match plans.find(|(plan, _)| names(plan, &run(plan)).contains(name)) {
+            Some((plan, count)) => println!("{name}: seed {}, after {count} histories", plan.seed),
+            None => gone.push(format!("ONLY='{name}' SCHEDULES={}", 10 * schedules)),
+        }
+    }
+    assert!(gone.is_empty(), "if these are not mended, search for new seeds with {gone:#?}");
 }

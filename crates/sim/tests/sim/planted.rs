@@ -12,6 +12,8 @@ use crate::seeds::has_texts;
 
 /// The most histories that are run for one mistake.
 const HISTORIES_MAX: usize = 300;
+/// The search first tries this many schedules of the plan that has shown the mistake before.
+const SCHEDULES_MAX: usize = 30;
 
 /// A mistake, what the checker must say, and the seed at which the search begins. To save time, it runs
 /// only the plans that have these brokers and these texts. `FROM=0` shows how long a search takes,
@@ -64,7 +66,9 @@ fn every_planted_mistake_is_found() {
             let mut found = outcome.violations.iter().filter(|it| it.anomaly == anomaly);
             found.any(|violation| known_faults::explain(&plan, &outcome, violation).is_none())
         };
-        let plans = (skua_seeds::number("FROM").unwrap_or(first)..).map(SimulationPlan::of);
+        let from = skua_seeds::number("FROM");
+        let known = SimulationPlan::schedules_of(first).take(from.map_or(SCHEDULES_MAX, |_| 0));
+        let plans = known.chain((from.unwrap_or(first + 1)..).map(SimulationPlan::of));
         let plans = plans.filter(|it| it.brokers == brokers && has_texts(it, texts));
         let mut plans = plans.take(HISTORIES_MAX).zip(1..);
         match plans.find(|(plan, _)| shows(plan, Some(mistake)) && !shows(plan, None)) {
@@ -74,5 +78,8 @@ fn every_planted_mistake_is_found() {
             None => missed.push(mistake),
         }
     }
-    assert!(missed.is_empty(), "{HISTORIES_MAX} histories do not show {missed:?}");
+    assert!(
+        missed.is_empty(),
+        "{HISTORIES_MAX} histories do not show {missed:?}; repeat one with ONLY=NAME"
+    );
 }
