@@ -77,6 +77,8 @@ pub(crate) enum RequestError {
 
     #[error("broker unable to service, until {0} ms")]
     NotServingYet(Millis),
+    #[error("the broker is closed by `skua cluster drain`")]
+    Drained,
     #[error("the broker[{ip}] sending message is forbidden")]
     BrokerNotWritable { ip: String },
     #[error("Sending message to topic[{0}] is forbidden.")]

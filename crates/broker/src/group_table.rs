@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::sync::{Arc, Mutex};
 
 use skua_protocol::body::{DataVersion, SubscriptionGroupConfig, SubscriptionGroupTable};
@@ -40,6 +40,8 @@ pub(crate) struct GroupTable {
     file: ConfigFile,
     /// Light queues are enabled, so groups that are named like them need not be created.
     light: AtomicBool,
+    /// See [`withheld_permission`](Self::withheld_permission). Each send and each pull reads it.
+    withheld_permission: AtomicI32,
 }
 
 /// Which groups are created by their first use.
@@ -77,6 +79,7 @@ impl GroupTable {
             journal: Mutex::default(),
             file,
             light: AtomicBool::new(false),
+            withheld_permission: AtomicI32::new(0),
         };
         for group in names::SYSTEM_GROUPS {
             table.groups.insert(group, Arc::new(SubscriptionGroupConfig::new(group)));
@@ -93,8 +96,22 @@ impl GroupTable {
             }
             *lock(&self.version) = file.data_version;
             self.add_forbidden(file.forbidden_table);
+            self.read_drain_markers();
         }
         Ok(())
+    }
+
+    /// The permissions that a drain takes away. See [`names::DRAIN_GROUP_PREFIX`].
+    pub(crate) fn withheld_permission(&self) -> i32 {
+        self.withheld_permission.load(Ordering::SeqCst)
+    }
+
+    /// Call this after a change of groups, before the version is unlocked.
+    fn read_drain_markers(&self) {
+        let groups = self.after(Some(names::DRAIN_GROUP_PREFIX));
+        let markers = groups.take_while(|it| it.group_name.starts_with(names::DRAIN_GROUP_PREFIX));
+        let bits = markers.fold(0, |bits, marker| bits | marker.broker_id as i32);
+        self.withheld_permission.store(bits, Ordering::SeqCst);
     }
 
     /// Enables light queues (Java: `LmqSubscriptionGroupManager`).
@@ -220,6 +237,7 @@ impl GroupTable {
                 version.bump(now);
                 self.note(&name);
             }
+            self.read_drain_markers();
         }
         self.file.note_change();
         Ok(())
@@ -235,6 +253,7 @@ impl GroupTable {
                 return;
             }
             version.bump(now);
+            self.read_drain_markers();
         }
         self.file.note_change();
     }
@@ -319,6 +338,7 @@ impl GroupTable {
             }
             *version = table.data_version;
             self.replace_forbidden(table.forbidden_table);
+            self.read_drain_markers();
         }
         self.file.note_change();
     }
@@ -366,7 +386,7 @@ impl GroupTable {
 
 fn may_create(group: &str, auto: AutoCreateGroups) -> bool {
     let wanted = auto.users || auto.systems && names::is_system_group(group);
-    wanted && names::check_group(group).is_ok()
+    wanted && !group.starts_with(names::DRAIN_GROUP_PREFIX) && names::check_group(group).is_ok()
 }
 
 impl ReplicatedTable for GroupTable {
@@ -425,6 +445,7 @@ impl ReplicatedTable for GroupTable {
                 }
             }
             *version = logged.version;
+            self.read_drain_markers();
         }
         self.file.note_change();
     }

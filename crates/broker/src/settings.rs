@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use arc_swap::{ArcSwap, Guard};
 use skua_config::{ConfigRequester, Properties, Settings};
 use skua_protocol::Millis;
-use skua_protocol::body::{DataVersion, PERM_READ, PERM_WRITE};
+use skua_protocol::body::DataVersion;
 use skua_protocol::sync::lock;
 use skua_store::Store;
 
@@ -59,14 +59,6 @@ impl LiveSettings {
 
     pub(crate) fn set(&self, settings: Settings) {
         self.current.store(Arc::new(settings));
-    }
-
-    pub(crate) fn may_read(&self) -> bool {
-        self.load().broker.broker_permission & PERM_READ != 0
-    }
-
-    pub(crate) fn may_write(&self) -> bool {
-        self.load().broker.broker_permission & PERM_WRITE != 0
     }
 
     pub(crate) fn auto_create_groups(&self) -> AutoCreateGroups {

@@ -283,6 +283,16 @@ impl MetadataTables {
         Ok(())
     }
 
+    /// Changes groups at a master. The marker of a drain also changes the routes of all topics.
+    pub(crate) fn change_groups<T>(&self, now: Millis, change: impl FnOnce(&GroupTable) -> T) -> T {
+        let before = self.groups.withheld_permission();
+        let result = change(&self.groups);
+        if self.groups.withheld_permission() != before {
+            self.topics.note_new_permission(true, now);
+        }
+        result
+    }
+
     /// Whether the tables have only what follows from the configuration.
     pub(crate) fn are_blank(&self) -> bool {
         self.topics.has_only_system_topics()

@@ -504,9 +504,16 @@ impl TopicTable {
     }
 
     /// The permission of the whole broker has changed, which changes how name servers see every
-    /// topic.
-    pub(crate) fn bump_version(&self, now: Millis) {
-        lock(&self.changes).version.bump(now);
+    /// topic. With `is_logged`, slaves get the new version, and register it too.
+    pub(crate) fn note_new_permission(&self, is_logged: bool, now: Millis) {
+        USES_NEW_TOPIC.set(true);
+        let mut changes = lock(&self.changes);
+        changes.version.bump(now);
+        changes.are_all_unregistered = true;
+        if is_logged {
+            changes.journal.touch();
+            self.has_changes.store(!changes.journal.is_empty(), Ordering::Release);
+        }
     }
 
     /// Makes the next registration include all topics.

@@ -35,16 +35,20 @@ pub const SEND_LIMIT_ATTRIBUTE: &str = "max.messages.per.second";
 /// given it up.
 pub const RESENT_FIELD: &str = "resent";
 
-/// Only in Skua: a field of `UpdateBrokerConfig`. The change also counts if the file cannot be written.
+/// Only in Skua 0.3.0: a field of `UpdateBrokerConfig`. The change also counts if the file cannot be written.
 pub const MAY_STAY_UNSAVED_FIELD: &str = "mayStayUnsaved";
 /// Only in Skua: with this field, `GetBrokerRuntimeInfo` also tells under this key how many clients use the
 /// broker's own gRPC port.
 pub const GRPC_CLIENTS: &str = "grpcClients";
-/// A broker has a group with this prefix from the start of a drain until its undo.
+/// A broker has a group with this prefix from the start of a drain until its undo. The group's
+/// `brokerId` has the bits of `brokerPermission` that the drain takes away from each broker of Skua.
+/// That field is used because all versions of RocketMQ keep it, and copy it to their slaves.
 pub const DRAIN_GROUP_PREFIX: &str = "CID_RMQ_SYS_DRAIN_";
 
 // Keys of a broker's runtime information that only Skua has.
 pub const SKUA_VERSION: &str = "skuaVersion";
+/// The bits of `brokerPermission` that a drain leaves. Skua 0.3.0 lacks this key.
+pub const PERMISSION_KEY: &str = "effectivePermission";
 /// The broker's wall clock.
 pub const CLOCK_MILLIS_KEY: &str = "clockMillis";
 /// Why a slave does not follow its master. The key is missing while it follows.

@@ -68,7 +68,8 @@ impl Operator {
             return Some((Anomaly::FailedCommand, "a command does not end".to_owned()));
         }
         let mut brokers = self.cluster.servers.brokers().into_iter();
-        let closed = brokers.find(|it| it.key("brokerPermission").is_some_and(|it| it != "6"))?;
+        let closed =
+            brokers.find(|it| it.running().is_some_and(|it| it.broker.permission() != 6))?;
         Some((
             Anomaly::FailedCommand,
             format!("{} stays closed after an undone drain", closed.name),

@@ -37,8 +37,8 @@ use record::DrainRecord;
 pub use record::DrainStage;
 pub use servers::DrainRuntime;
 use servers::{
-    BrokerMetadata, BrokerRegistry, DrainClient, PERM_READ_WRITE, each, is_master, permission,
-    queues_in, unless, with_perm,
+    BrokerMetadata, BrokerRegistry, DrainClient, PERM_READ_WRITE, each, is_master, obeys_marker,
+    permission, queues_in, unless, with_perm,
 };
 pub use wait::{BlockerKind, DrainBlocker, IgnoredBacklog};
 
@@ -103,6 +103,8 @@ struct MasterState {
     planned: Option<[DataVersion; 2]>,
     /// Since when all name servers have the routes of this stage, on the monotonic clock.
     routes_since: Option<Millis>,
+    /// The last change of the markers was not acknowledged, so only the master may have it.
+    is_marker_in_doubt: bool,
     rounds: u64,
     /// The topics in which messages waited at the last reading.
     watched: BTreeSet<String>,
@@ -170,7 +172,7 @@ impl<'a> BrokerDrain<'a> {
                 "an undo is not finished. Repeat `skua cluster drain {name} --undo` first"
             )));
         }
-        if record.permissions.get(&broker.addr).is_some_and(|it| it & PERM_READ == 0) {
+        if is_new && !record.is_rebuilt && broker.permission() & PERM_READ == 0 {
             return Err(AdminError::other(format!(
                 "consumers may not read {name}. Set brokerPermission to 6 at {} first",
                 broker.addr
@@ -268,8 +270,10 @@ impl<'a> BrokerDrain<'a> {
             let read_only = broker.producer_topics().filter(|topic| !topic.is_writable());
             record.read_only = read_only.map(|topic| topic.topic_name.clone()).collect();
             for addr in &broker.members {
-                let former = permission(&self.servers.config(addr).await?);
-                record.permissions.insert(addr.clone(), former);
+                if !obeys_marker(&self.servers.runtime(addr).await?) {
+                    let former = permission(&self.servers.config(addr).await?);
+                    record.permissions.insert(addr.clone(), former);
+                }
             }
         }
         Ok((record, true))
@@ -354,6 +358,7 @@ impl<'a> BrokerDrain<'a> {
             }
             Err(fatal) => Err(fatal),
         };
+        note(self.update_markers(&mut broker, &record).await.map(|()| Vec::new()))?;
         note(self.configure_members(&mut broker, &record).await)?;
         if options.is_undo {
             note(self.open_topics(&broker, &record).await)?;
@@ -370,7 +375,29 @@ impl<'a> BrokerDrain<'a> {
         Ok(self.next_stage(&broker, &mut record, waits).await?)
     }
 
-    /// Gives all members the settings of this stage, because no member copies them from its master.
+    /// Writes this stage into the master's log. So it also reaches the members that are away.
+    async fn update_markers(
+        &mut self,
+        broker: &mut BrokerMetadata,
+        record: &DrainRecord,
+    ) -> Result<(), AdminError> {
+        let broker_id = record.stage.withheld_permission().into();
+        let markers = broker.markers().filter_map(|name| broker.group(name));
+        let stale =
+            markers.filter(|it| it.broker_id != broker_id || self.master.is_marker_in_doubt);
+        let changed =
+            Vec::from_iter(stale.map(|it| SubscriptionGroupConfig { broker_id, ..it.clone() }));
+        if !changed.is_empty() {
+            record.check(self.servers, broker).await?;
+            self.master.is_marker_in_doubt = true;
+            self.servers.put_groups(broker, &changed).await?;
+            self.master.is_marker_in_doubt = false;
+            broker.runtime = self.servers.runtime(&broker.addr).await?;
+        }
+        Ok(())
+    }
+
+    /// Gives the keys of this stage to the members that do not [obey the marker](obeys_marker).
     async fn configure_members(
         &self,
         broker: &mut BrokerMetadata,
@@ -382,16 +409,18 @@ impl<'a> BrokerDrain<'a> {
             let is_slave = addr != broker.addr;
             let config =
                 if is_slave { servers.config(&addr).await? } else { broker.config.clone() };
-            if is_slave && is_master(&servers.runtime(&addr).await?, &config) {
+            let runtime =
+                if is_slave { servers.runtime(&addr).await? } else { broker.runtime.clone() };
+            if is_slave && is_master(&runtime, &config) {
                 let text = format!("{addr} also works as master of {}", broker.name);
                 waits.push(DrainBlocker::new(BlockerKind::Unknown, text));
             }
-            let former = record.permissions.get(&addr).copied().unwrap_or(PERM_READ_WRITE);
-            let wanted = match record.stage {
-                DrainStage::Emptying | DrainStage::Undoing => former,
-                DrainStage::ReadOnly => former & !PERM_WRITE,
-                DrainStage::Closed | DrainStage::Drained => 0,
-            };
+            // A member can have the keys from before its upgrade.
+            let former = record.permissions.get(&addr).copied();
+            if former.is_none() && obeys_marker(&runtime) {
+                continue;
+            }
+            let wanted = former.unwrap_or(PERM_READ_WRITE) & !record.stage.withheld_permission();
             let refuses =
                 config.get(ACCEPT_SEND_TIME_KEY).is_some_and(|time| time == FAR_FUTURE_TIMESTAMP);
             if permission(&config) == wanted && refuses == record.stage.is_closed() {
@@ -404,7 +433,8 @@ impl<'a> BrokerDrain<'a> {
             request.fields.push(MAY_STAY_UNSAVED_FIELD, "true");
             servers.call(&addr, request).await?.accepted(ServerRole::Broker)?;
             if !is_slave {
-                broker.config = servers.config(&addr).await?;
+                (broker.config, broker.runtime) =
+                    (servers.config(&addr).await?, servers.runtime(&addr).await?);
             }
         }
         Ok(waits)

@@ -25,8 +25,7 @@ use super::order::{self, QueueLayout};
 use super::readers::{self, ConsumerGroups, ConsumerProgress, OffsetTable, message_type};
 use super::record::{DrainRecord, DrainStage, TopicHandover};
 use super::servers::{
-    BrokerMetadata, BrokerRegistry, DrainClient, PERM_READ_WRITE, each, permission, unless,
-    with_perm,
+    BrokerMetadata, BrokerRegistry, DrainClient, PERM_READ_WRITE, each, unless, with_perm,
 };
 use super::users::BrokerUsers;
 use super::wait::{BlockerKind, DrainBlocker};
@@ -521,7 +520,7 @@ impl<'a> DrainPlan<'a> {
         let is_used =
             |list: &order::BrokerQueueCounts| list.iter().any(|(it, _)| *it == source.name);
         if !is_used(&writers) {
-            if permission(&source.config) & PERM_WRITE != 0 && topic.write_queue_nums.get() > 0 {
+            if source.permission() & PERM_WRITE != 0 && topic.write_queue_nums.get() > 0 {
                 let text = format!("the route of {name} does not have {} yet", source.name);
                 self.postponed.push(DrainBlocker::new(BlockerKind::Topic, text).in_topic(name));
                 return Ok(());
@@ -797,7 +796,7 @@ async fn targets(
                 source.name
             )));
         }
-        let is_open = permission(&broker.config) & (PERM_READ | PERM_WRITE) == PERM_READ_WRITE;
+        let is_open = broker.permission() & (PERM_READ | PERM_WRITE) == PERM_READ_WRITE;
         if broker.markers().next().is_some() || !is_open {
             if is_named {
                 return Err(AdminError::other(format!(

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use skua_protocol::body::{PERM_INHERIT, PERM_READ, PERM_WRITE};
 use skua_protocol::names::{DRAIN_GROUP_PREFIX, SKUA_NAMESPACE};
 use skua_protocol::request::{DeleteKvConfig, GetKvConfig, GetKvConfigResponse};
 use skua_protocol::{ResponseCode, json};
@@ -20,7 +21,7 @@ pub enum DrainStage {
     /// The topics leave the routes of producers. The broker still serves all requests.
     #[default]
     Emptying,
-    /// `brokerPermission` also takes the system's topics out of these routes.
+    /// The system's topics also leave these routes.
     ReadOnly,
     /// The broker refuses all sends, and leaves the routes of consumers.
     Closed,
@@ -39,6 +40,15 @@ impl DrainStage {
         }
     }
 
+    /// The bits of `brokerPermission` that this stage takes away.
+    pub(super) fn withheld_permission(self) -> i32 {
+        match self {
+            Self::Emptying | Self::Undoing => 0,
+            Self::ReadOnly => PERM_WRITE,
+            Self::Closed | Self::Drained => PERM_READ | PERM_WRITE | PERM_INHERIT,
+        }
+    }
+
     pub(super) fn is_closed(self) -> bool {
         matches!(self, Self::Closed | Self::Drained)
     }
@@ -52,7 +62,7 @@ pub(crate) struct DrainRecord {
     /// Counts the changes, because a name server can miss one.
     pub revision: u64,
     pub stage: DrainStage,
-    /// The former `brokerPermission` of each member, by address.
+    /// The former `brokerPermission` of each member that needs keys in its file, by address.
     pub permissions: BTreeMap<String, i32>,
     /// The topics that producers could not write before the drain.
     pub read_only: BTreeSet<String>,

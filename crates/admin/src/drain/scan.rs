@@ -16,7 +16,7 @@ use skua_protocol::request::{
 use skua_protocol::{Command, Millis};
 
 use super::readers;
-use super::servers::{BrokerMetadata, DrainClient, permission};
+use super::servers::{BrokerMetadata, DrainClient};
 use super::wait::{BlockerKind, DrainBlocker};
 use crate::failure::{AdminError, ServerRole};
 use crate::survey::wall_clock;
@@ -53,7 +53,7 @@ impl QueueCursor {
     ) -> Result<i64, AdminError> {
         let next = self.next.get_or_insert(if self.starts_at_end { queue.max_offset } else { 0 });
         *next = queue.min_offset.max(*next);
-        let is_readable = permission(&broker.config) & PERM_READ != 0;
+        let is_readable = broker.permission() & PERM_READ != 0;
         for _ in 0..PULLS_PER_SCAN_MAX {
             if *next >= queue.max_offset || !is_readable {
                 break;

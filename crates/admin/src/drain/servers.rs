@@ -119,6 +119,12 @@ impl BrokerMetadata {
         groups.filter(|name| name.starts_with(names::DRAIN_GROUP_PREFIX))
     }
 
+    /// The permissions that clients have at the master now.
+    pub(crate) fn permission(&self) -> i32 {
+        let effective = self.runtime.get(names::PERMISSION_KEY).and_then(|it| it.parse().ok());
+        effective.unwrap_or_else(|| permission(&self.config))
+    }
+
     pub(crate) fn is_on(&self, key: &str) -> bool {
         self.config.get(key).is_some_and(|value| value == "true")
     }
@@ -141,6 +147,11 @@ impl BrokerMetadata {
 /// The value of `brokerPermission`.
 pub(crate) fn permission(config: &KeyValues) -> i32 {
     config.get("brokerPermission").and_then(|it| it.parse().ok()).unwrap_or(PERM_READ_WRITE)
+}
+
+/// Whether the marker of a drain closes this broker. RocketMQ and Skua 0.3.0 need keys in their files.
+pub(crate) fn obeys_marker(runtime: &KeyValues) -> bool {
+    runtime.contains_key(names::PERMISSION_KEY)
 }
 
 /// Whether a broker says that it is a master. RocketMQ 4 tells that only in its configuration.

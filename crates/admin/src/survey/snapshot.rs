@@ -297,9 +297,12 @@ impl BrokerState {
         }
     }
 
-    /// The bits of `brokerPermission`. An unknown value counts as reading and writing.
+    /// The bits of `brokerPermission` that a drain leaves. An unknown value counts as reading and writing.
     pub(crate) fn permission(&self) -> i32 {
-        self.setting("brokerPermission")
+        self.runtime
+            .get(names::PERMISSION_KEY)
+            .map(String::as_str)
+            .or(self.setting("brokerPermission"))
             .and_then(|it| it.parse().ok())
             .unwrap_or(PERM_READ | PERM_WRITE)
     }

@@ -385,7 +385,7 @@ impl ResourceDeleter<'_> {
         }
         for (group, with_offsets) in &deletion.groups {
             self.check_may_delete()?;
-            self.tables.groups.remove(group, now);
+            self.tables.change_groups(now, |groups| groups.remove(group, now));
             if *with_offsets {
                 self.tables.offsets.remove_group(group);
             }

@@ -204,7 +204,7 @@ impl Broker {
         BrokerMetrics {
             topics: self.tables.topics.count(),
             groups: self.tables.groups.count(),
-            permission: self.settings().broker.broker_permission,
+            permission: self.permission(),
             connections: connections(&self.producers, &self.consumers),
             parked_pulls: self.waiting.pulls.parked(),
             parked_pulls_max: self.waiting.pulls.parked_max(),

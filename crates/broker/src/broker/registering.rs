@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use skua_protocol::Millis;
-use skua_protocol::body::DataVersion;
+use skua_protocol::body::{DataVersion, PERM_READ, PERM_WRITE};
 use skua_protocol::names::MASTER_ID;
 use skua_protocol::request::UnregisterBroker;
 
@@ -13,6 +13,24 @@ use crate::role::TakeoverPhase;
 use crate::topic_table::Topic;
 
 impl Broker {
+    /// The bits of `brokerPermission` that a drain leaves.
+    pub fn permission(&self) -> i32 {
+        self.settings().broker.broker_permission & !self.tables.groups.withheld_permission()
+    }
+
+    pub(crate) fn may_read(&self) -> bool {
+        self.permission() & PERM_READ != 0
+    }
+
+    pub(crate) fn may_write(&self) -> bool {
+        self.permission() & PERM_WRITE != 0
+    }
+
+    /// True in the last step of a drain. Nobody would read a new message then.
+    pub(crate) fn is_closed_by_drain(&self) -> bool {
+        self.tables.groups.withheld_permission() & PERM_READ != 0
+    }
+
     /// The registration for a name server that knows nothing yet. It has all topics, so this can
     /// take long.
     pub fn registration(&self) -> Registration {
@@ -45,7 +63,7 @@ impl Broker {
         let settings = self.settings();
         let source = RegisterBodySource {
             version,
-            permission: settings.broker.broker_permission,
+            permission: self.permission(),
             compressed: settings.broker.compressed_register,
         };
         let body = match topics {

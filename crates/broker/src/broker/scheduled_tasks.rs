@@ -205,7 +205,7 @@ impl Broker {
         next = earlier(next, lock(&self.cold_data).run_due(&self.settings.cold_rules(), now));
         next = earlier(next, self.producers.run_due(now));
         next = earlier(next, self.clients().expire_due(now));
-        let scans = self.is_master() && self.settings.may_read();
+        let scans = self.is_master() && self.may_read();
         let stuck_ms = if scans { self.settings().broker.queue_stuck_millis } else { 0 };
         let scan_in_ms = self.stuck_queues.run_due(&self.into(), stuck_ms, monotonic);
         next = earlier(next, scan_in_ms.map(|ms| now.plus(ms)));

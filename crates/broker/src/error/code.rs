@@ -143,6 +143,7 @@ impl RequestError {
             | E::RecallFailed
             | E::Json(_)
             | E::NotServingYet(_)
+            | E::Drained
             | E::NoMessageAt(_)
             | E::OtherMessageAt { .. }
             | E::NoMessageToView(_)

@@ -2,7 +2,7 @@
 
 use skua_config::{ConfigRequester, Properties};
 use skua_protocol::request::GetBrokerConfigResponse;
-use skua_protocol::{Command, json, names};
+use skua_protocol::{Command, json};
 
 use super::context::{HandlerResult, RequestContext};
 
@@ -16,22 +16,13 @@ pub(crate) fn update(call: &RequestContext<'_>, request: Command) -> HandlerResu
     } else {
         ConfigRequester::Operator
     };
-    // A drain must also close a broker whose file is read-only, as it is in a container.
-    let may_stay_unsaved = request.fields.get(names::MAY_STAY_UNSAVED_FIELD) == Some("true");
-    let save = |settings: &_| match broker.runtime.save_settings(settings) {
-        Err(error) if may_stay_unsaved => {
-            skua_coverage::warn!(%error, "changed keys are not saved, and last until the next start");
-            Ok(())
-        }
-        saved => saved,
-    };
+    let save = |settings: &_| broker.runtime.save_settings(settings);
     broker.settings.update(&changes, by, &broker.store, save, now)?;
     for warning in changes.iter().filter_map(|entry| settings.warning_of_update(&entry.key)) {
         skua_coverage::warn!("{warning}");
     }
     if ["brokerPermission", "externalAddr"].iter().any(|key| changes.get(key).is_some()) {
-        broker.tables.topics.bump_version(now);
-        broker.tables.topics.mark_all_unregistered();
+        broker.tables.topics.note_new_permission(false, now);
     }
     Ok(Command::success())
 }

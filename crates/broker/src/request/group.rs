@@ -20,22 +20,25 @@ use crate::error::RequestError;
 use crate::lite::bound_topic;
 
 pub(crate) fn update(call: &RequestContext<'_>, request: Command) -> HandlerResult {
-    let now = call.now;
-    let groups = &call.broker.tables.groups;
-    let config: SubscriptionGroupConfig = json::from_slice(&request.body)?;
-    call.broker.deletions.check_group_stays(&config.group_name)?;
-    groups.update(vec![config], now)?;
-    Ok(Command::success())
+    update_all(call, vec![json::from_slice(&request.body)?])
 }
 
 pub(crate) fn update_list(call: &RequestContext<'_>, request: Command) -> HandlerResult {
-    let now = call.now;
-    let groups = &call.broker.tables.groups;
     let list: SubscriptionGroupConfigList = json::from_slice(&request.body)?;
-    for config in &list.group_config_list {
-        call.broker.deletions.check_group_stays(&config.group_name)?;
+    update_all(call, list.group_config_list)
+}
+
+fn update_all(call: &RequestContext<'_>, configs: Vec<SubscriptionGroupConfig>) -> HandlerResult {
+    let RequestContext { broker, now, .. } = *call;
+    for config in &configs {
+        broker.deletions.check_group_stays(&config.group_name)?;
     }
-    groups.update(list.group_config_list, now)?;
+    let has_marker = configs.iter().any(|it| it.group_name.starts_with(names::DRAIN_GROUP_PREFIX));
+    broker.tables.change_groups(now, |groups| groups.update(configs, now))?;
+    // A power cut must not open a broker that its operator takes for drained.
+    if has_marker && broker.metadata_log().log_tables(now) {
+        broker.store.flush_now()?;
+    }
     Ok(Command::success())
 }
 

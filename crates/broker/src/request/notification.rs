@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use bytestring::ByteString;
-use skua_protocol::body::PERM_READ;
 use skua_protocol::header::DecodeFieldsError;
 use skua_protocol::memory::RESPONSE_LEN_SOFT_MAX;
 use skua_protocol::properties::Properties;
@@ -38,7 +37,7 @@ use crate::topic_table::Topic;
 const POLL_TIMEOUT_MARGIN_MS: i64 = 50;
 
 fn check_broker(broker: &Broker) -> Result<(), RequestError> {
-    if broker.settings().broker.broker_permission & PERM_READ == 0 {
+    if !broker.may_read() {
         return Err(RequestError::PopForbidden { ip: broker.identity.ip.clone(), what: "peeking" });
     }
     Ok(())

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use skua_protocol::body::{
-    EXPRESSION_TAG, PERM_READ, SUBSCRIBE_ALL, SubscriptionData, SubscriptionGroupConfig,
+    EXPRESSION_TAG, SUBSCRIBE_ALL, SubscriptionData, SubscriptionGroupConfig,
 };
 use skua_protocol::request::{PopMessage, PopMessageResponse};
 use skua_protocol::service::{Peer, ServiceOutcome};
@@ -194,7 +194,7 @@ fn check(
     if now.since(born).saturating_sub(header.poll_time) > REQUEST_EXPIRY_GRACE_MS {
         return Err(RequestError::PopTooLate { ip: broker.identity.ip.clone() });
     }
-    if settings.broker.broker_permission & PERM_READ == 0 {
+    if !broker.may_read() {
         return Err(RequestError::PopForbidden { ip: broker.identity.ip.clone(), what: "pop" });
     }
     if header.max_msg_nums > CHECK_POINT_MESSAGES_MAX as i32 {

@@ -6,9 +6,7 @@ use std::sync::Arc;
 
 use futures_util::future::{Either, select};
 use skua_config::Settings;
-use skua_protocol::body::{
-    ConsumeType, EXPRESSION_TAG, MessageModel, PERM_READ, SubscriptionGroupConfig,
-};
+use skua_protocol::body::{ConsumeType, EXPRESSION_TAG, MessageModel, SubscriptionGroupConfig};
 use skua_protocol::names::{self, MASTER_ID};
 use skua_protocol::properties::Properties;
 use skua_protocol::record::Record;
@@ -207,7 +205,7 @@ fn check(
     {
         return Err(RequestError::Slave);
     }
-    if settings.broker.broker_permission & PERM_READ == 0 {
+    if !broker.may_read() {
         return Err(RequestError::BrokerNotReadable { ip: broker.identity.ip.clone() });
     }
     if code == RequestCode::LitePullMessage && !settings.broker.lite_pull_message_enable {

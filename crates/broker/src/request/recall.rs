@@ -4,7 +4,6 @@ use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use base64::{Engine as _, alphabet};
 use skua_config::Settings;
 use skua_protocol::Command;
-use skua_protocol::body::PERM_WRITE;
 use skua_protocol::names::RETRY_PREFIX;
 use skua_protocol::properties::{self, Properties, append};
 use skua_protocol::record::NewRecord;
@@ -86,9 +85,9 @@ fn check(call: &RequestContext<'_>, settings: &Settings) -> Result<(), RequestEr
     if broker.role.is_slave() && !call.is_in_flight {
         return Err(RequestError::RecallOnSlave);
     }
-    let may_write = settings.broker.broker_permission & PERM_WRITE != 0;
     if now.0 < settings.broker.start_accept_send_request_time_stamp
-        || !(may_write || settings.broker.allow_recall_when_broker_not_writeable)
+        || broker.is_closed_by_drain()
+        || !(broker.may_write() || settings.broker.allow_recall_when_broker_not_writeable)
         || broker.store.failure().is_some()
     {
         return Err(RequestError::RecallUnavailable);

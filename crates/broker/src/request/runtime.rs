@@ -112,6 +112,7 @@ pub(crate) fn info(call: &RequestContext<'_>, request: Command) -> HandlerResult
         (names::FAILED_SENDS_KEY, (!failed.is_empty()).then(|| json::to_string(&failed))),
         (names::UNFLUSHED_MILLIS_KEY, broker.unflushed_ms(now).map(|ms| ms.to_string())),
         (names::SKUA_VERSION, Some(env!("CARGO_PKG_VERSION").to_owned())),
+        (names::PERMISSION_KEY, Some(broker.permission().to_string())),
         (names::CLOCK_MILLIS_KEY, Some(now.0.to_string())),
         (names::NOT_FOLLOWING_KEY, broker.not_following()),
         (names::SLAVES_NEEDED_KEY, positive(broker.slaves_needed())),

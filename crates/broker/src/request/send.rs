@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use skua_acl::ACCESS_KEY;
 use skua_config::Settings;
-use skua_protocol::body::{PERM_WRITE, TopicFilterType};
+use skua_protocol::body::TopicFilterType;
 use skua_protocol::message_id::offset_id;
 use skua_protocol::names::{self, HALF_TOPIC, RETRY_PREFIX};
 use skua_protocol::properties::{self, PROPERTIES_LEN_MAX, Properties, SENT_PROPERTIES_LEN_MAX};
@@ -230,6 +230,9 @@ impl SendRequest<'_> {
         if self.now < starts {
             return Err(RequestError::NotServingYet(starts));
         }
+        if self.broker.is_closed_by_drain() {
+            return Err(RequestError::Drained);
+        }
         if !self.is_in_flight {
             match self.broker.role() {
                 Role::Master => {}
@@ -241,9 +244,7 @@ impl SendRequest<'_> {
         self.broker.store.check_space_for_send()?;
         // Java: only ordered topics are refused. Name servers hide the queues of such a broker from
         // producers, so any other sender has an old route.
-        if settings.broker.broker_permission & PERM_WRITE == 0
-            && self.broker.tables.topics.is_ordered(header.topic)
-        {
+        if !self.broker.may_write() && self.broker.tables.topics.is_ordered(header.topic) {
             return Err(RequestError::BrokerNotWritable { ip: self.broker.identity.ip.clone() });
         }
         Ok(())

@@ -30,7 +30,7 @@ pub(crate) fn send_back(call: &RequestContext<'_>, request: Command) -> HandlerR
     else {
         return Err(RequestError::NoGroupToSend(group.to_owned()));
     };
-    if !broker.settings.may_write() {
+    if !broker.may_write() {
         return Err(RequestError::BrokerNotWritable { ip: broker.identity.ip.clone() });
     }
     // Java: for a group without retry queues, this does nothing and succeeds.

@@ -524,6 +524,39 @@ fn a_slave_that_becomes_master_goes_on_with_locks_and_ordered_pops() {
 }
 
 #[test]
+fn the_marker_of_a_drain_closes_and_opens_every_replica() {
+    use skua_protocol::body::SubscriptionGroupConfig;
+    use skua_protocol::request::{GetSubscriptionGroupConfig, UpdateAndCreateSubscriptionGroup};
+    let name = format!("{}1", names::DRAIN_GROUP_PREFIX);
+    let mark = |test: &TestBroker, broker_id| {
+        let marker = SubscriptionGroupConfig { broker_id, ..SubscriptionGroupConfig::new(&name) };
+        let before = test.broker.registration().version;
+        assert_eq!(
+            test.with_body(&UpdateAndCreateSubscriptionGroup {}, json::to_vec(&marker)).code,
+            0
+        );
+        assert_ne!(test.broker.registration().version, before, "name servers must notice it");
+    };
+    let takes_send = |test: &TestBroker| test.with_body(&test.message("T", 0, ""), "x").code == 0;
+    let master = TestBroker::new();
+    master.create_topic(TopicConfig::new("T", 1, 6));
+    let first_use = master.request(&GetSubscriptionGroupConfig { group: name.as_str().into() });
+    assert_ne!(first_use.code, 0, "no consumer may create a marker");
+    mark(&master, 2);
+    assert_eq!((master.broker.permission(), takes_send(&master)), (4, true));
+    mark(&master, 7);
+    let master = master.restart();
+    assert_eq!((master.broker.permission(), takes_send(&master)), (0, false));
+
+    let slave = TestBroker::with("brokerRole=SLAVE\nbrokerId=1");
+    slave.copy_log(&master);
+    drop(slave.broker.lead(0, crate::LogCompleteness::Clean, slave.now).expect("the disk works"));
+    assert!(!takes_send(&slave));
+    mark(&slave, 0);
+    assert_eq!((slave.broker.permission(), takes_send(&slave)), (6, true));
+}
+
+#[test]
 fn the_next_release_writes_its_new_format_only_after_the_operator_has_asked() {
     let formats_after_change = |test: &TestBroker, topic: &str| {
         let before = test.stored(names::METADATA_TOPIC, 0).len();

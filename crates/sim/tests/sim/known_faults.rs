@@ -168,12 +168,6 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         },
     },
     KnownFault {
-        name: "an undone drain leaves a member closed",
-        seed: 22514,
-        anomalies: OUTAGE,
-        matches: |it| it.observed("stays closed"),
-    },
-    KnownFault {
         name: "replies fail after a handover",
         seed: 81,
         anomalies: &[LostReply],

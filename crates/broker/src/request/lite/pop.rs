@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use bytestring::ByteString;
-use skua_protocol::body::{PERM_READ, SubscriptionGroupConfig};
+use skua_protocol::body::SubscriptionGroupConfig;
 use skua_protocol::memory::RESPONSE_LEN_SOFT_MAX;
 use skua_protocol::quota::QuotaOwner;
 use skua_protocol::request::{
@@ -131,7 +131,7 @@ fn check(
     if now.since(born).saturating_sub(header.poll_time) > REQUEST_EXPIRY_GRACE_MS {
         return Err(RequestError::PopTooLate { ip: broker.identity.ip.clone() });
     }
-    if broker.settings().broker.broker_permission & PERM_READ == 0 {
+    if !broker.may_read() {
         return Err(RequestError::PopForbidden { ip: broker.identity.ip.clone(), what: "pop" });
     }
     if header.max_msg_num > CHECK_POINT_MESSAGES_MAX as i32 {
