@@ -380,7 +380,12 @@ impl Controller {
         if old == set {
             return;
         }
+        set.assert_follows(&old);
         let is_election = old.master_epoch != set.master_epoch;
+        assert!(
+            self.allows_unclean || old.master_epoch == 0 || !(is_election && set.is_unclean),
+            "{name} gets a master from outside its sync-state set"
+        );
         let mut notify = Vec::new();
         if is_election && set.master.is_some() {
             // The old master may still hear the controller, although the controller does not hear it.

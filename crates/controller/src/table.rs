@@ -88,6 +88,30 @@ impl BrokerSet {
         Ok(())
     }
 
+    /// The master is in the sync-state set, and all members of that set are replicas.
+    fn is_consistent(&self) -> bool {
+        self.master.is_none_or(|id| self.in_sync.contains(&id))
+            && self.in_sync.iter().all(|id| self.replicas.contains_key(id))
+    }
+
+    /// Checks a change of a row. The old row may come from the log, so nothing is demanded of it.
+    pub(crate) fn assert_follows(&self, old: &Self) {
+        assert!(self.is_consistent() || !old.is_consistent(), "{old:?} becomes {self:?}");
+        assert!(self.last_id >= old.last_id, "a broker id could be given twice");
+        // The epochs begin again when brokers are adopted.
+        if old.master_epoch > 0 && self.master_epoch > 0 {
+            let grows = |old: i32, new: i32, must: bool| new >= old.saturating_add(must.into());
+            assert!(
+                grows(old.master_epoch, self.master_epoch, self.master != old.master),
+                "one epoch has two masters"
+            );
+            assert!(
+                grows(old.in_sync_epoch, self.in_sync_epoch, self.in_sync != old.in_sync),
+                "one epoch has two sync-state sets"
+            );
+        }
+    }
+
     pub(crate) fn set_in_sync(&mut self, members: BTreeSet<BrokerId>) {
         self.restarted.retain(|id| members.contains(id));
         self.in_sync = members;

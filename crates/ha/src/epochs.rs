@@ -44,6 +44,7 @@ impl Epochs {
             self.0.remove(0);
         }
         self.0.push(EpochStart { epoch, start });
+        assert!(self.0.len() <= EPOCHS_MAX, "the epochs do not fit into a handshake");
     }
 
     /// The entries of a copy of this log that ends at `end`.

@@ -460,6 +460,8 @@ impl MasterLink {
             }
             MasterLinkStage::Running => {}
         }
+        assert!(self.acked <= self.reported, "a slave counts for more than it has reported");
+        assert!(self.reported <= Some(self.next), "a slave counts for bytes that were not sent");
         if self.next < log.min {
             let error = LinkError::TooFarBehind { end: self.next, min: log.min };
             self.error = Some(error);
@@ -489,6 +491,10 @@ impl MasterLink {
     }
 
     fn transfer(&mut self, len: u64, now: Millis) -> MasterAction {
+        assert!(
+            self.next % self.rules.file_size + len <= self.rules.file_size,
+            "a frame spans two files"
+        );
         // The length fits into an `i32`, because `batch` does.
         let (offset, header) = (self.next, self.header(len as usize));
         self.next += len;

@@ -183,6 +183,14 @@ impl SyncStateTracker {
         } else if self.refused.as_ref() == Some(&wanted) {
             wanted = BTreeSet::from([self.own_id]);
         }
+        assert!(self.asked.is_none(), "two proposals wait for their answers");
+        let has_confirmed = |id: &i64| {
+            *id == self.own_id || self.slaves.get(id).is_some_and(|it| it.acked >= self.confirmed)
+        };
+        assert!(
+            !self.rules.all_ack || wanted.iter().all(has_confirmed),
+            "a slave that lacks confirmed records could be elected"
+        );
         self.asked = Some(wanted.clone());
         Some(SyncStateSet { sync_state_set: wanted, ..self.agreed })
     }

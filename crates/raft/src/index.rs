@@ -297,6 +297,7 @@ impl RaftIndex {
 
     /// Writes the slot of the next entry. The next sync makes it durable.
     pub(crate) fn push(&mut self, slot: IndexSlot) -> DiskResult<()> {
+        assert_eq!(slot.at, self.end(), "entries must cover the commit log without a gap");
         let index = self.last + 1;
         self.make_room()?;
         if let Some(IndexFile { first, file }) = self.files.back() {
@@ -369,6 +370,10 @@ impl RaftIndex {
     /// Deletes the files whose entries are all at or before `base`. If there are any, the base must
     /// already be durable in `raft/state`.
     pub(crate) fn purge(&mut self, base: CompactedEntry) -> DiskResult<()> {
+        assert!(
+            (self.base.index..=self.last).contains(&base.index),
+            "the new base is not in the log"
+        );
         self.base = base;
         while self.has_file_before(base)
             && let Some(file) = self.files.front()

@@ -103,6 +103,7 @@ impl RaftNode {
             return Ok(false);
         }
         let until = self.store.appended().0;
+        assert!(from <= until, "a leader has cut bytes that it has proposed");
         let log = &self.node.raft.raft_log;
         let rounds = log.last_index() - log.committed;
         let is_full = until.saturating_sub(from) >= self.options.entry_bytes as u64;

@@ -32,10 +32,16 @@ pub(super) struct PendingReady {
 impl RaftNode {
     /// Takes the library's next `Ready`. Returns false if its entries wait for space.
     pub(super) fn handle_ready(&mut self) -> Result<bool, GroupError> {
+        assert!(self.pending.is_none(), "the entries of the last `Ready` would be dropped");
         let mut ready = self.node.ready();
         if let Some(hard) = ready.hs() {
             let mut log = self.log.lock();
             if (hard.term, hard.vote) != (log.state.term, log.state.vote) {
+                assert!(
+                    hard.term != log.state.term || log.state.vote == raft::INVALID_ID,
+                    "this member changes its vote in term {}",
+                    hard.term
+                );
                 (log.state.term, log.state.vote) = (hard.term, hard.vote);
                 log.save(true)?;
             }
@@ -195,6 +201,12 @@ impl RaftNode {
         let Some(last) = entries.last() else { return Ok(()) };
         let end = {
             let mut log = self.log.lock();
+            assert!(last.index > log.applied, "entry {} is applied twice", last.index);
+            assert!(
+                last.index <= log.index.last(),
+                "entry {} is applied, but not written",
+                last.index
+            );
             log.applied = last.index;
             log.index.end_of(last.index)?.unwrap_or(0)
         };
