@@ -1,7 +1,8 @@
 //! Causes the faults of a plan.
 //!
 //! Faults come in incidents. An incident has up to three faults, mostly on different brokers, which
-//! begin close to each other and have independent lengths.
+//! begin close to each other and have independent lengths. Each incident and each fault has its own
+//! random stream, so a seed keeps its faults when the timing of the servers changes.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -43,7 +44,8 @@ impl FaultInjector {
     pub(crate) fn start(cluster: &Rc<Cluster>) -> Rc<Self> {
         let (operator, (damage, is_done)) = (Operator::start(cluster), Default::default());
         let injector = Rc::new(Self { cluster: cluster.clone(), operator, damage, is_done });
-        cluster.world().spawn(OPERATOR_TASK_OWNER, injector.clone().run());
+        let run = cluster.world().with_seed(cluster.plan.fault_seed(), injector.clone().run());
+        cluster.world().spawn(OPERATOR_TASK_OWNER, run);
         injector
     }
 
@@ -89,24 +91,24 @@ impl FaultInjector {
     async fn run(self: Rc<Self>) {
         let (world, plan) = (self.world(), &self.cluster.plan);
         if plan.has(Feature::CrashesInRecovery) {
-            world.spawn(OPERATOR_TASK_OWNER, self.clone().crash_in_recoveries());
+            world.spawn(OPERATOR_TASK_OWNER, world.fork(self.clone().crash_in_recoveries()));
         }
         if plan.has(Feature::FaultsFromStart) {
             world.sleep(self.duration(1000)).await;
-            self.incident(&plan.faults).await;
+            world.fork(self.incident(&plan.faults)).await;
         }
         world.within(EXTRA_WAIT_MS_MAX, self.cluster.until_ready()).await;
         let end = world.now().plus(plan.faulty_ms);
         while world.now() < end {
             world.sleep(world.between(1, 2 * plan.fault_every_ms)).await;
-            self.incident(&plan.faults).await;
+            world.fork(self.incident(&plan.faults)).await;
         }
         // Faults must also meet the last steps of a long command.
         let mut others = plan.faults.clone();
         others.retain(|fault| !fault.is_command());
         while self.operator.is_busy() && world.now() < end.plus(EXTRA_WAIT_MS_MAX) {
             world.sleep(world.between(1, 2 * plan.fault_every_ms)).await;
-            self.incident(&others).await;
+            world.fork(self.incident(&others)).await;
         }
         if plan.has(Feature::CrashesInRecovery) {
             world.pause(3000).await;
@@ -148,7 +150,7 @@ impl FaultInjector {
         let (mut unharmed, mut ends) = (Vec::new(), Vec::new());
         for fault in faults {
             if world.one_in(2) {
-                world.within(plan.fault_ms_max, self.next_step(ends.is_empty())).await;
+                world.within(plan.fault_ms_max, world.fork(self.next_step(ends.is_empty()))).await;
             } else if !ends.is_empty() {
                 let gap_ms_max = plan.fault_ms_max.min(world.pick(&[50, 50, 3000, 30_000]));
                 world.sleep(self.duration(gap_ms_max)).await;
@@ -159,12 +161,14 @@ impl FaultInjector {
             let master =
                 unharmed.iter().position(|it| it.addr() == self.cluster.route.master.get());
             let any = world.below(unharmed.len() as u64) as usize;
-            let machine = unharmed.remove(master.filter(|_| world.one_in(4)).unwrap_or(any));
+            let hits_master = world.one_in(4);
+            let machine = unharmed.remove(master.filter(|_| hits_master).unwrap_or(any));
             let (injector, (ended, end)) = (self.clone(), channel());
-            world.spawn(OPERATOR_TASK_OWNER, async move {
+            let inject = world.fork(async move {
                 injector.inject(fault, &machine).await;
                 ended.send(());
             });
+            world.spawn(OPERATOR_TASK_OWNER, inject);
             ends.push(end);
         }
         for end in ends {

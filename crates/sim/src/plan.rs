@@ -371,9 +371,12 @@ pub(crate) fn log_uniform(dice: &mut Random, least: i64, most: i64) -> i64 {
     from + dice.below((most.min(2 * from) - from + 1).max(1) as u64) as i64
 }
 
-/// The last twelve digits of a seed choose the plan. The whole seed chooses the schedule: the times and
-/// targets of faults, the delays of the network, and the order of tasks.
-const PLAN_COUNT: u64 = 1_000_000_000_000;
+/// The last 12 digits of a seed choose the plan, and the last 16 the times and targets of its faults. The
+/// whole seed chooses the timing: the delays of the network, and the order of tasks.
+const PLAN_COUNT: u64 = 10_u64.pow(12);
+const FAULT_SEED_COUNT: u64 = 10_u64.pow(16);
+/// The number of schedules that keep the faults of a seed.
+const TIMINGS_PER_SEED: u64 = 6;
 
 impl SimulationPlan {
     pub fn of(seed: u64) -> Self {
@@ -383,9 +386,14 @@ impl SimulationPlan {
         if Random(number).one_in(2) { plan.shortened() } else { plan }
     }
 
-    /// The plan of a seed, first with its own schedule and then with other ones.
+    /// The plan of a seed, first with the same faults and several timings, and then with other faults.
     pub fn schedules_of(seed: u64) -> impl Iterator<Item = Self> {
-        (0..).map(move |nth| Self::of(seed + nth * PLAN_COUNT))
+        let timings = (0..TIMINGS_PER_SEED).map(|nth| nth * FAULT_SEED_COUNT);
+        timings.chain((1..).map(|nth| nth * PLAN_COUNT)).map(move |step| Self::of(seed + step))
+    }
+
+    pub(crate) fn fault_seed(&self) -> u64 {
+        Random(self.seed % FAULT_SEED_COUNT).number()
     }
 
     pub fn of_brokers(brokers: BrokerTopology, seed: u64) -> Self {

@@ -115,6 +115,27 @@ impl SimExecutor {
         of[self.below(of.len() as u64) as usize].clone()
     }
 
+    /// Gives `future` a random stream of its own, so that other tasks do not change its numbers.
+    pub(crate) fn with_seed<F: Future>(
+        &self,
+        seed: u64,
+        future: F,
+    ) -> impl Future<Output = F::Output> + use<F> {
+        let (world, dice, mut future) =
+            (self.clone(), RefCell::new(Random(seed)), Box::pin(future));
+        std::future::poll_fn(move |context| {
+            world.0.dice.swap(&dice);
+            let poll = future.as_mut().poll(context);
+            world.0.dice.swap(&dice);
+            poll
+        })
+    }
+
+    /// Like [`with_seed`](Self::with_seed), with one number of the caller's stream as the seed.
+    pub(crate) fn fork<F: Future>(&self, future: F) -> impl Future<Output = F::Output> + use<F> {
+        self.with_seed(self.below(u64::MAX), future)
+    }
+
     fn next_id(&self) -> u64 {
         self.0.next_id.set(self.0.next_id.get() + 1);
         self.0.next_id.get()
