@@ -8,13 +8,13 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
 use arc_swap::ArcSwap;
+use skua_config::FORMAT_VERSION_MAX;
 use skua_config::{BrokerRole, Settings};
 use skua_protocol::names::MASTER_ID;
 use skua_protocol::sync::{WakerKey, Wakers, lock};
 use skua_store::{DiskError, Store};
 
 use crate::files::SaveError;
-use crate::table_change::FORMAT_VERSION;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
@@ -106,7 +106,7 @@ pub enum PromotionError {
     Tables,
     #[error(
         "the commit log has table changes in format {0}, but this release of Skua reads only formats \
-         up to {FORMAT_VERSION}; start the release that wrote them, or a later one"
+         up to {FORMAT_VERSION_MAX}; start the release that wrote them, or a later one"
     )]
     Format(u32),
     #[error("the log has {appended} bytes, but only {dispatched} of them are dispatched to queues")]

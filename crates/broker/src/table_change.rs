@@ -11,11 +11,6 @@ use skua_protocol::body::{
 use skua_protocol::json;
 use skua_protocol::names::split_topic_and_group;
 
-/// The newest format of records that this release reads. It writes the format that
-/// [`MetadataTables::format`](crate::tables::MetadataTables::format) returns. A field that older releases may ignore
-/// needs no new format. Unit tests play the next release, so that they can try a change of the format.
-pub(crate) const FORMAT_VERSION: u32 = skua_config::FORMAT_VERSION_MAX + cfg!(test) as u32;
-
 /// Maximum number of entries in one record, for each table.
 pub(crate) const OFFSETS_PER_RECORD_MAX: usize = 500;
 pub(crate) const CONFIGS_PER_RECORD_MAX: usize = 50;
@@ -45,7 +40,7 @@ pub(crate) trait ReplicatedTable {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct MetadataRecord {
-    /// See [`FORMAT_VERSION`]. Skua 0.2.0 wrote none, which counts as 0.
+    /// See [`skua_config::FORMAT_VERSION_MAX`]. Skua 0.2.0 wrote none, which counts as 0.
     pub format: u32,
     /// The queue offset that the writer expected for this record. If the record got another offset,
     /// it is ignored, because its writer did not know the records of a leader in between.

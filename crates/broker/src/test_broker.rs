@@ -204,12 +204,14 @@ impl TestBroker {
         let text = format!("brokerName=broker-a\nbrokerIP1=127.0.0.1\n{conf}");
         let properties = Properties::parse(text.as_bytes(), "broker.conf");
         let environment = Environment::default();
-        let (settings, _) = Settings::load(ServerRole::Broker, &properties, &[], &environment)
+        let (mut settings, _) = Settings::load(ServerRole::Broker, &properties, &[], &environment)
             .expect("tests give what is accepted");
         let mut options = StoreOptions::new("/store");
         options.deleted_topics = found_deletions(&disk, "/store").unwrap_or_default();
         options.window_bytes = 1 << 17;
         options.queue_tail_entries = 256;
+        // Tests play the next release, so that they can try a change of the format.
+        settings.format_version_max += 1;
         options.multi_dispatch.lmq = settings.store.enable_lmq;
         options.multi_dispatch.dispatch = settings.store.enable_multi_dispatch;
         let is_member = settings.store.enable_dleger_commit_log;

@@ -49,5 +49,6 @@ impl<T> Reloadable<T> {
     }
 }
 
-/// The newest value of `formatVersion` that this release knows.
+/// The newest value of `formatVersion` that this release knows. A field that older releases may ignore
+/// needs no new format.
 pub const FORMAT_VERSION_MAX: u32 = 1;

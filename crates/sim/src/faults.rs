@@ -322,6 +322,9 @@ impl FaultInjector {
                 operator.change_key(machine);
                 return self.take_down(machine, world.one_in(2).then_some(any_crash), ms).await;
             }
+            Fault::Upgrade => {
+                return operator.upgrade(machine, world.one_in(3).then_some(any_crash), ms).await;
+            }
             Fault::SecondCluster => return operator.run_second_cluster(ms).await,
         }
         world.sleep(ms).await;

@@ -99,6 +99,15 @@ impl RunningBroker {
     }
 }
 
+/// The program of a broker. The next release is this code, with one more format of table changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Release {
+    Current,
+    Next,
+    /// The operator has also raised `formatVersion`.
+    NextWithNewFormat,
+}
+
 pub struct Machine {
     site: SimEnvironment,
     pub name: String,
@@ -120,6 +129,8 @@ pub struct Machine {
     damage: RefCell<Vec<FileDamage>>,
     /// The number of faults and operators that keep the server from starting.
     start_blockers: Cell<u32>,
+    /// The release for the next start.
+    pub(crate) release: Cell<Release>,
     /// Why the last start was refused.
     pub refusal: RefCell<Option<String>>,
 }
@@ -155,6 +166,7 @@ impl Machine {
             full_disk: RefCell::default(),
             damage: RefCell::default(),
             start_blockers: Cell::new(0),
+            release: Cell::new(Release::Current),
             refusal: RefCell::default(),
         })
     }
@@ -269,9 +281,14 @@ impl Machine {
         &self,
         process: &Rc<Process>,
         runtime: &Runtime,
-        settings: Settings,
+        mut settings: Settings,
     ) -> anyhow::Result<ExitReason> {
         let (SimEnvironment { world, ports, planted, .. }, addr) = (&self.site, self.addr());
+        let release = self.release.get();
+        settings.format_version_max += u32::from(release != Release::Current);
+        if release == Release::NextWithNewFormat || *planted == Some(InjectedBug::NewFormatAtOnce) {
+            settings.broker.format_version = settings.format_version_max;
+        }
         let options = NodeOptions { settings, store_host: addr, address: addr.to_string() };
         let open_ports = async |serving: ServingContext<'_>| {
             let server = ports.serve(process, addr.port(), serving.broker.clone(), *planted);

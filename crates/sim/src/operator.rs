@@ -16,7 +16,7 @@ use crate::client::admin::AdminClient;
 use crate::client::{Client, producer, witness};
 use crate::cluster::Cluster;
 use crate::drain;
-use crate::machine::Machine;
+use crate::machine::{Machine, Release};
 use crate::plan::{BrokerTopology, Fault, Feature, FlushMode, LIMITS};
 use crate::servers::RAFT_PORT;
 use crate::tiered::BUCKET_URL;
@@ -158,6 +158,30 @@ impl Operator {
         };
         self.note(EventKind::Note(format!("{} gets {key}={value}", machine.name)));
         machine.set_keys(&[(key, &value)]);
+    }
+
+    /// Does one step of "Version compatibility" in `upgrade.md`. The old process may crash instead of
+    /// its stop.
+    pub(crate) async fn upgrade(&self, machine: &Rc<Machine>, crash: Option<CrashKind>, ms: i64) {
+        let steps = async {
+            match crash {
+                Some(crash) => machine.crash(crash),
+                None => machine.stop_or_kill().await,
+            }
+            let brokers = self.cluster.servers.brokers();
+            let any_has = |release| brokers.iter().any(|it| it.release.get() == release);
+            let release = match machine.release.get() {
+                Release::Next if !any_has(Release::NextWithNewFormat) && self.world().one_in(3) => {
+                    Release::Current
+                }
+                _ if any_has(Release::Current) => Release::Next,
+                _ => Release::NextWithNewFormat,
+            };
+            machine.release.set(release);
+            self.note(EventKind::Note(format!("{} gets the release {release:?}", machine.name)));
+            self.world().sleep(ms).await;
+        };
+        machine.keep_down(steps).await;
     }
 
     /// Gives a broker an empty disk, if other brokers have all its messages.

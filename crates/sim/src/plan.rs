@@ -94,6 +94,8 @@ pub enum Fault {
     KeyChanged,
     /// An operator starts another cluster with the same names and the same bucket.
     SecondCluster,
+    /// An operator upgrades one broker, rolls it back, or raises its `formatVersion`.
+    Upgrade,
 }
 
 impl Fault {
@@ -356,8 +358,11 @@ const INDEPENDENT_FEATURES: [(Feature, u64, u64); 5] = [
     (Feature::Retention, 2, 133_467),
     (Feature::GrpcPush, 2, 133_471),
 ];
-const INDEPENDENT_FAULTS: [(Fault, u64, u64); 2] =
-    [(Fault::CallsFail, 10, 125_231), (Fault::ControllersCutOff, 5, 133_466)];
+const INDEPENDENT_FAULTS: [(Fault, u64, u64); 3] = [
+    (Fault::CallsFail, 10, 125_231),
+    (Fault::ControllersCutOff, 5, 133_466),
+    (Fault::Upgrade, 8, 2_080),
+];
 
 fn draw_independently<T: Copy>(seed: u64, rows: &[(T, u64, u64)]) -> impl Iterator<Item = T> {
     rows.iter().filter_map(move |&(item, odds, stream)| {
@@ -486,6 +491,10 @@ impl SimulationPlan {
         use {ConsumeMode::*, Fault::*};
         if self.brokers != BrokerTopology::Controlled {
             self.faults.retain(|fault| *fault != ControllersCutOff);
+        }
+        if self.has(Feature::ObjectStore) || self.faults.contains(&MemberReplaced) {
+            // A new machine has the current release.
+            self.faults.retain(|fault| *fault != Upgrade);
         }
         if self.has(Feature::ObjectStore) && self.faults.contains(&DrainUndone) {
             // These groups have a first offset, so a drain would wait for their commits.

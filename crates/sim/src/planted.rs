@@ -63,6 +63,8 @@ pub enum InjectedBug {
     SlowElections,
     /// A pull skips a message when it passes the end of the first file of a consume queue.
     SkipsAtFileEnd,
+    /// The next release writes its new format before the operator has raised `formatVersion`.
+    NewFormatAtOnce,
     /// A drain takes this topic for empty.
     DrainOverlooks(&'static str),
     /// A mistake inside the broker.

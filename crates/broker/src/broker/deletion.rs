@@ -41,7 +41,6 @@ use crate::replica_set::ReplicaSetOptions;
 use crate::role::RoleState;
 use crate::settings::LiveSettings;
 use crate::static_topics::StaticTopics;
-use crate::table_change::FORMAT_VERSION;
 use crate::tables::MetadataTables;
 
 /// The queue of [`METADATA_TOPIC`] that has the records.
@@ -64,7 +63,7 @@ pub(crate) struct DeletionBatch {
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct DeletionRecord {
-    /// See [`FORMAT_VERSION`].
+    /// See [`skua_config::FORMAT_VERSION_MAX`].
     format: u32,
     started: Option<DeletionBatch>,
     /// The epoch or term of the master that started.
@@ -364,7 +363,7 @@ impl ResourceDeleter<'_> {
         let record = Record::parse(&read.body).ok().filter(|it| it.queue_offset() == at as i64)?;
         let position = PhysicalOffset(record.physical_offset() as u64);
         let logged = json::from_trusted::<DeletionRecord>(record.body()).ok()?;
-        (logged.format <= FORMAT_VERSION).then_some((logged, position))
+        (logged.format <= self.settings.load().format_version_max).then_some((logged, position))
     }
 
     /// Does the work. It may be repeated.

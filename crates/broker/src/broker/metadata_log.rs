@@ -32,7 +32,7 @@ use crate::role::{PromotionError, Role, RoleState};
 use crate::runtime::ScheduledTaskKind;
 use crate::settings::LiveSettings;
 use crate::table_change::{
-    FORMAT_VERSION, MetadataRecord, MetadataRecordHeader, MetadataSnapshot, ReplicatedTable,
+    MetadataRecord, MetadataRecordHeader, MetadataSnapshot, ReplicatedTable,
 };
 use crate::tables::log::{CommitStep, Lengths, MetadataLogState, MetadataSource, PartialSnapshot};
 use crate::tables::pause::PauseTimerOwner;
@@ -636,7 +636,7 @@ impl MetadataLog<'_> {
                         .map_or(0, |it| it.format)
                 };
                 let format = change.as_ref().map_or_else(head, |change| change.format);
-                if format > FORMAT_VERSION {
+                if format > self.settings.load().format_version_max {
                     skua_coverage::error!("{}", PromotionError::Format(format));
                     self.tables.unknown_format.store(format, Ordering::SeqCst);
                     return ((message.queue_offset as u64).max(from), true);

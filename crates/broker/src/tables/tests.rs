@@ -571,7 +571,7 @@ fn the_next_release_writes_its_new_format_only_after_the_operator_has_asked() {
     assert_eq!(formats_after_change(&test, "A"), [1].into());
 
     let mut settings = (**test.broker.settings()).clone();
-    settings.broker.format_version = crate::table_change::FORMAT_VERSION;
+    settings.broker.format_version = settings.format_version_max;
     test.broker.settings.set(settings);
     assert_eq!(formats_after_change(&test, "B"), [2].into());
     // The file of this start still has the old value.

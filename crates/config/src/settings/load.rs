@@ -126,6 +126,7 @@ impl Settings {
             controller: ControllerConfig::new(env),
             proxy: ProxyConfig::new(env),
             local_proxy: None,
+            format_version_max: crate::FORMAT_VERSION_MAX,
             env: env.clone(),
             given: BTreeMap::new(),
             misspelt: BTreeSet::new(),

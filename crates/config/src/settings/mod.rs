@@ -57,6 +57,9 @@ pub struct Settings {
     pub proxy: ProxyConfig,
     /// The proxy's file of a broker in the mode LOCAL.
     pub local_proxy: Option<Box<Settings>>,
+    /// The newest format of table changes that this release reads. It is no key: only tests raise it,
+    /// to play the next release.
+    pub format_version_max: u32,
     env: Environment,
     /// The values from a file or the command line, by the correct spelling of their keys, including
     /// unknown keys.

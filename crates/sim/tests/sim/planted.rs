@@ -47,6 +47,7 @@ const MISTAKES: &[(InjectedBug, Anomaly, u64, BrokerTopology, &str)] = &[
     (RefusesRepairs, NoConvergence, 20267, Group, "FileDamage;MemberReplaced"),
     (SlowElections, Unavailable, 304, Group, "Freeze"),
     (SkipsAtFileEnd, SkippedMessage, 110, Single, ""),
+    (NewFormatAtOnce, NoConvergence, 4, Group, "Upgrade"),
     (Past(ChecksWithoutLease), LostMessage, 793_575, Controlled, "ControllersCutOff;Transaction;CheckInterval;CheckMax;fault_ms_max: 90000"),
     (Past(SegmentsLackRestoreStart), FailedCommand, 350, Single, "ObjectStore;ExpiredStart"),
     (Past(NoRetentionGrace), FailedCommand, 949, Single, "Retention"),
