@@ -121,6 +121,28 @@ fn a_skua_slave_of_a_java_master() {
 }
 
 #[test]
+fn the_tables_of_a_java_master_overrule_those_that_skua_has_left_in_its_log() {
+    let scene = Scene::new();
+    let namesrv = Namesrv::start(&scene, Kind::Skua);
+    let mut master = master(&scene, Kind::Skua, &namesrv.addr, &[]);
+    wait_until("the first topic", LIMIT, || wire::send(&master.addr, "ofSkua").then_some(()));
+    let mut slave = slave(&scene, Kind::Skua, &namesrv.addr, &[]);
+    wait_same_log(&master, &slave);
+    master.stop();
+    master.start_again(Kind::Java);
+    wait_until("the second topic", LIMIT, || wire::send(&master.addr, "ofJava").then_some(()));
+    let has_topic = |slave: &Broker| {
+        let (_, body) = wire::call(&slave.addr, 21, json!({}), &[])?;
+        Some(String::from_utf8_lossy(&body).contains("\"ofJava\""))
+    };
+    wait_until("the topic at the slave", LIMIT, || has_topic(&slave).filter(|has| *has));
+    master.process.kill();
+    slave.stop();
+    slave.start_again(Kind::Skua);
+    assert!(wait_until("the slave's topics", LIMIT, || has_topic(&slave)));
+}
+
+#[test]
 fn a_java_slave_of_a_skua_master() {
     pair([Kind::Skua, Kind::Java]);
 }

@@ -45,13 +45,23 @@ fn a_master_gets_it_from_a_slave_of_rocketmq_too() {
     slave.wait_registered();
     wait_code(&master, OK);
     lose_end(&scene, &mut master);
-    let whole = slave.log();
-    master.start_again(Kind::Skua);
-    wait_code(&master, OK);
-    wait_same_log(&master, &slave);
-    for (name, bytes) in whole {
-        assert!(master.log()[&name].starts_with(&bytes), "everything acknowledged is there");
-    }
+    let starts_with_all = |master: &mut Broker| {
+        let whole = slave.log();
+        master.start_again(Kind::Skua);
+        wait_code(master, OK);
+        wait_same_log(master, &slave);
+        for (name, bytes) in whole {
+            assert!(master.log()[&name].starts_with(&bytes), "everything acknowledged is there");
+        }
+    };
+    starts_with_all(&mut master);
+
+    // RocketMQ can also fill an empty store, as long as its log has only one file.
+    master.process.kill();
+    fs::remove_dir_all(master.store()).expect("its store");
+    fs::create_dir(master.store()).expect("an empty store");
+    fs::write(master.store().join("filling"), "").expect("the operator's decision");
+    starts_with_all(&mut master);
 }
 
 #[test]

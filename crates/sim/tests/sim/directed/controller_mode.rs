@@ -372,3 +372,17 @@ fn a_stopping_master_stays_in_the_route_until_its_successor_registers() {
         assert_eq!(name_server.id_of(master), Some(0));
     });
 }
+
+#[test]
+fn a_stopping_master_without_clients_waits_for_a_slow_successor() {
+    scenario(|sim| {
+        let cluster = sim.controlled(2, "");
+        let [master, slave] = &cluster.brokers[..] else { unreachable!() };
+        let (name_server, broker) = (sim.first_name_server(), master.inside().broker);
+        sim.until("the route", || name_server.id_of(master) == Some(0));
+        // The promotion needs a sync.
+        slave.stall_disk("/", 2000);
+        master.stop();
+        assert_eq!(broker.master_address(), Some(slave.addr().to_string()));
+    });
+}
