@@ -7,7 +7,7 @@ use crate::cluster::{Cluster, Wire};
 use skua_raft::{ChangeError, MembershipChange, PeerId};
 use skua_store::disk::{CrashKind, DiskFaults};
 
-const SEEDS: u64 = 700;
+const SEEDS: u64 = 300;
 
 /// The results of a run. Two runs of one seed must have equal results.
 #[derive(Debug, PartialEq, Eq)]

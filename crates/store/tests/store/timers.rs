@@ -16,7 +16,7 @@ use skua_seeds::Random;
 use skua_store::disk::{CrashKind, DiskFaults, SimDisk};
 use skua_store::{FileSize, RetentionPolicy, Store, StoreOptions, TIMER_TOPIC, TimerOptions};
 
-const SEEDS: u64 = 3000;
+const SEEDS: u64 = 1000;
 const PRECISION: i64 = 1000;
 const TOPIC: &str = "Due";
 

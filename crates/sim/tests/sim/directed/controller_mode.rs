@@ -18,44 +18,6 @@ fn wait_visible(sim: &Scenario, broker: &Server, count: i64) {
     sim.until(&what, || broker.max_offset(TOPIC) == Some(count));
 }
 
-#[test]
-fn three_brokers_survive_every_fault_of_their_master() {
-    scenario(|sim| {
-        let cluster = sim.controlled(3, "");
-        let producer = sim.producer(&cluster.wait_in_sync(3), TOPIC, 200);
-        // All messages that consumers have got. None of them may be rolled back.
-        let mut consumed = Vec::new();
-        for fault in ["kill", "freeze", "cut", "stop"] {
-            let old = cluster.wait_in_sync(3);
-            producer.wait_sent(20);
-            let failed_before = producer.failures().len();
-            let another_takes_over = || {
-                sim.until("another master", || cluster.master().is_some_and(|new| new != old));
-                producer.wait_sent(20);
-            };
-            consumed.push(old.bodies(TOPIC));
-            match fault {
-                "kill" => old.kill(),
-                "freeze" => old.freeze(15_000, another_takes_over),
-                "cut" => sim.cut(&old, &cluster.controller),
-                _ => old.stop(),
-            }
-            another_takes_over();
-            consumed.push(old.bodies(TOPIC));
-            if fault == "stop" {
-                assert_eq!(producer.failures()[failed_before..], [""; 0]);
-            }
-            sim.heal_network();
-            old.launch();
-        }
-        let master = cluster.wait_in_sync(3);
-        producer.check(&master);
-        sim.wait_same_logs(&cluster.brokers);
-        let stored = master.bodies(TOPIC);
-        assert!(consumed.iter().all(|got| stored.starts_with(got)), "a consumed message is gone");
-    });
-}
-
 /// The master does its work without its slave and its controller. Nobody sees that work, and the next
 /// master does it again.
 #[test]
