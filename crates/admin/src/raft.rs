@@ -4,6 +4,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
+use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use serde_json::Value;
 use skua_protocol::Command;
@@ -47,6 +48,17 @@ pub enum RaftCommand {
         #[arg(value_parser = number)]
         member: i64,
     },
+    /// Stop waiting for a member that does not come back after a power failure
+    GiveUp {
+        #[command(flatten)]
+        group_args: GroupArgs,
+        /// The member, as n2
+        #[arg(value_parser = number)]
+        member: i64,
+        /// Accept the loss of the acknowledged messages that only this member has
+        #[arg(long, required = true)]
+        accept_loss: bool,
+    },
 }
 
 #[derive(Debug, clap::Args)]
@@ -74,6 +86,7 @@ pub fn run(what: &RaftCommand) -> ExitCode {
         RaftCommand::Status(group_args)
         | RaftCommand::Transfer { group_args, .. }
         | RaftCommand::Add { group_args, .. }
+        | RaftCommand::GiveUp { group_args, .. }
         | RaftCommand::Remove { group_args, .. } => group_args,
     };
     match crate::block_on(ask(what, group_args)) {
@@ -107,6 +120,7 @@ async fn ask(what: &RaftCommand, group_args: &GroupArgs) -> Result<Value, AdminE
     };
     let (action, id, address, limit) = match what {
         RaftCommand::Status(_) => return Ok(query_status(&cluster, &addrs).await?.1),
+        RaftCommand::GiveUp { member, .. } => return give_up(&cluster, &addrs, *member).await,
         RaftCommand::Transfer { member, .. } => ("transfer", Some(*member), None, CALL_TIMEOUT * 3),
         RaftCommand::Add { member, address, .. } => {
             ("add", Some(*member), Some(address), ADD_MEMBER_TIMEOUT)
@@ -124,6 +138,41 @@ async fn ask(what: &RaftCommand, group_args: &GroupArgs) -> Result<Value, AdminE
     }
     let address = address.map(|address| address.as_str().into());
     control(&cluster, &addr, RaftControl { action: action.into(), id, address }, limit).await
+}
+
+/// Tells each member that answers, because there is no leader. Succeeds when they have elected one.
+async fn give_up(
+    cluster: &ClusterClient,
+    addrs: &[String],
+    member: i64,
+) -> Result<Value, AdminError> {
+    let ask = |addr, action: &str| {
+        let header = RaftControl { action: action.into(), id: Some(member), address: None };
+        control(cluster, addr, header, CALL_TIMEOUT)
+    };
+    let answers = join_all(addrs.iter().map(|addr| ask(addr.as_str(), "status"))).await;
+    let name = format!("n{member}");
+    if answers.iter().flatten().any(|status| status["id"] == *name) {
+        return Err(AdminError::other(format!(
+            "{name} runs, so check its peer port; nothing was changed"
+        )));
+    }
+    for (addr, _) in addrs.iter().zip(&answers).filter(|(_, answer)| answer.is_ok()) {
+        ask(addr.as_str(), "give-up").await?;
+    }
+    let began = Instant::now();
+    loop {
+        let (_, status) = query_status(cluster, addrs).await?;
+        if !status["leader"].is_null() {
+            return Ok(status);
+        }
+        if began.elapsed() > CALL_TIMEOUT * 3 {
+            return Err(AdminError::other(
+                "there is still no leader. A majority must run, and each member that waits must be told",
+            ));
+        }
+        tokio::time::sleep(LEADER_GRACE_PERIOD).await;
+    }
 }
 
 pub(crate) async fn control(
@@ -158,7 +207,8 @@ pub(crate) async fn query_status(
     while let Ok(Some((addr, answer))) = tokio::time::timeout_at(until.into(), asked.next()).await {
         match answer {
             Ok(status) => {
-                let rank = |status: &Value| (status["term"].as_u64(), leads(status));
+                // Without a leader, a suspect member shows for whom the group waits.
+                let rank = |it: &Value| (it["term"].as_u64(), leads(it), it["suspect"] == true);
                 if best.as_ref().is_none_or(|(_, known)| rank(known) < rank(&status)) {
                     best = Some((addr.clone(), status));
                 }

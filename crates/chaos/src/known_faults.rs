@@ -3,7 +3,7 @@
 //! Keep each rule narrow, because it hides every violation that it matches.
 
 use skua_checker::Anomaly::{self, *};
-use skua_checker::{Event, EventKind, Impairment, Mode, ShutdownKind, Violation};
+use skua_checker::{Event, EventKind, Impairment, Mode, Violation};
 
 use crate::cluster::PAUSE_MS;
 use crate::plan::Plan;
@@ -14,61 +14,12 @@ struct KnownFault {
     matches: fn(&Evidence<'_>) -> bool,
 }
 
-/// All that follows when acknowledged records leave the log.
-const LOSS: &[Anomaly] = &[
-    LostMessage,
-    SkippedMessage,
-    LostChange,
-    OffsetConflict,
-    OutOfOrder,
-    OffsetRewind,
-    Redelivery,
-    TwoHolders,
-    DuplicateWrite,
-];
-/// All that follows when brokers do not come back.
-const OUTAGE: &[Anomaly] = &[NoRecovery, RefusedStart, Unavailable, NoConvergence, SkippedMessage];
-const EVER: i64 = i64::MAX / 2;
-
 const KNOWN_FAULTS: &[KnownFault] = &[
     KnownFault {
         name: "messages look absent during a pause",
         anomalies: &[StaleRead],
         matches: |it| {
             it.has(2 * PAUSE_MS, 1000, |what| matches!(what, EventKind::PauseBegins { .. }))
-        },
-    },
-    KnownFault {
-        name: "an evicted page causes a pause",
-        anomalies: &[NeedlessPause],
-        // The kernel also evicts pages by itself, so the history need not have such a fault.
-        matches: |it| it.logged(60_000, 0, "the machine or its disk has failed"),
-    },
-    KnownFault {
-        name: "an unconfirmed record causes a pause in controller mode",
-        anomalies: &[NeedlessPause],
-        matches: |it| {
-            it.plan.mode == Mode::Controller && it.logged(EVER, 1000, "to one with more records")
-        },
-    },
-    KnownFault {
-        name: "a Raft group gives up on a silent voter after a power cut",
-        anomalies: LOSS,
-        matches: |it| it.logged(60_000, 60_000, "if only silent members have them"),
-    },
-    KnownFault {
-        name: "a Raft member votes after a failure of its volume",
-        anomalies: LOSS,
-        matches: |it| {
-            it.has_volume_failure(60_000, 30_000)
-                && it.logged(60_000, EVER, "the other members went on without")
-        },
-    },
-    KnownFault {
-        name: "Raft members do not start after failures of their volumes",
-        anomalies: OUTAGE,
-        matches: |it| {
-            it.has_volume_failure(EVER, EVER) && it.logged(EVER, EVER, "but the index ends at")
         },
     },
     KnownFault {
@@ -121,20 +72,6 @@ impl Evidence<'_> {
     fn has(&self, before: i64, after: i64, is_wanted: impl Fn(&EventKind) -> bool) -> bool {
         let time = self.violation.at - before..=self.violation.at + after;
         self.events.iter().any(|event| time.contains(&event.at) && is_wanted(&event.what))
-    }
-
-    fn logged(&self, before: i64, after: i64, part: &str) -> bool {
-        self.has(
-            before,
-            after,
-            |what| matches!(what, EventKind::Logged { text, .. } if text.contains(part)),
-        )
-    }
-
-    fn has_volume_failure(&self, before: i64, after: i64) -> bool {
-        self.has(before, after, |what| {
-            matches!(what, EventKind::WentDown { how: ShutdownKind::VolumeFailure, .. })
-        })
     }
 
     fn has_network_fault(&self, before: i64, after: i64) -> bool {

@@ -249,7 +249,7 @@ impl<'a> Faults<'a> {
             Mode::AsyncPair => at_master.next().is_some(),
             Mode::SyncPair => {
                 machines.len() > 1
-                    || is_alone(SLAVE_QUERY_TIMEOUT_MS)
+                    || is_alone(self.config.replica_wait_ms)
                     || self.has(FaultKind::ManualFailover, later)
             }
             Mode::Raft => machines.len() > 1,

@@ -110,7 +110,7 @@ const EVERY_MODE: &[Guarantee] = {
 
 /// The thread that flushes may run this much later than its interval says.
 pub(crate) const FLUSH_LATENESS_MS_MAX: i64 = 50;
-/// A `SYNC_MASTER` that starts after a power failure asks its slave for this long.
+/// A broker that starts after a power failure needs this long without a fault to ask its replicas.
 pub(crate) const SLAVE_QUERY_TIMEOUT_MS: i64 = 5000;
 /// A broker stores a due message twice only if a fault comes within this time after the first copy.
 pub(crate) const PROGRESS_DELAY_MS_MAX: i64 = 15_000;
@@ -144,7 +144,7 @@ impl Mode {
             ],
             Self::SyncPair => &[
                 (PowerOfOne, "power failure of one (3)", Loss::None, Pause::WithAsyncFlush, &[Due]),
-                (PowerOfAll, "power failure of both, or the slave does not answer within 5 s of the master's next start", Loss::Unflushed, Pause::WithAsyncFlush, &[Due, Forgotten]),
+                (PowerOfAll, "power failure of both, or the slave does not answer in time at the master's next start (4)", Loss::Unflushed, Pause::WithAsyncFlush, &[Due, Forgotten]),
                 SLAVE_DISK,
                 (Failover, BY_HAND, Loss::None, Pause::Yes, &[Due]),
                 RESTORE,

@@ -1,161 +1,276 @@
-//! Records whether the log may lack records that consumers have seen.
+//! The one verdict about lost writes, for all modes.
 //!
-//! That is so after a power failure with `ASYNC_FLUSH`, in a restored copy of a store, at a slave that
-//! nobody elects, and after a forced election. The end of a process alone loses nothing. The doubt
-//! stays until the broker has caught up with an elected master, or has put a pause into its log.
+//! The end of a process loses nothing, because the kernel keeps its writes. They can be lost only
+//! together with the page cache: in a boot, in a new mount, in a disk error, or in a copy of a running
+//! store. So each run records which page cache it writes to, and the next start compares.
 //!
-//! The file has one line: its format, the machine's boot id, the file's own
-//! [identity](skua_store::Disk::identity), and two words. Any other content means doubt.
+//! The file `lastRun` has one line: its format, the [id of the page cache](crate::runtime::OperatingSystem::page_cache_id),
+//! the file's own [identity](skua_store::Disk::identity), whether the run relies on unflushed
+//! records, and the [`Verdict`]. Any other content means that writes may be lost.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::Mutex;
 
 use skua_broker::LogCompleteness;
 use skua_config::{FlushDiskType, Settings};
 use skua_protocol::sync::lock;
-use skua_store::LAST_RUN_FILE;
+use skua_raft::LostWrites;
 use skua_store::disk::{DiskResult, FileAllocation};
+use skua_store::{LAST_RUN_FILE, StoreOptions};
 
 use crate::runtime::Runtime;
 
 const FORMAT_VERSION: &str = "1";
-/// Whether consumers could see records that were not on the disk.
-const VISIBILITY_LABELS: [&str; 2] = ["flushed", "unflushed"];
-/// Whether the log may lack records.
-const LOG_COMPLETENESS_LABELS: [&str; 2] = ["whole", "doubtful"];
+const FLUSHED: &str = "flushed";
 
+/// Says whether the log has all records that clients know of. It stays on the disk until the broker has
+/// caught up with an elected master, or is master and has put the pause into its log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Complete,
+    /// The store is a copy of one that was stopped in order. Only a replica can show that it is old.
+    Copied,
+    /// This disk has lost nothing, but another broker may have served more records.
+    Behind,
+    /// The broker has run as the slave of a pair, which never knows whether its master has more.
+    Slave,
+    /// This disk may have lost records.
+    MayHaveLost,
+}
+
+impl Verdict {
+    const ALL: [Self; 5] =
+        [Self::Complete, Self::Copied, Self::Behind, Self::Slave, Self::MayHaveLost];
+
+    fn label(self) -> &'static str {
+        match self {
+            Self::Complete => "whole",
+            Self::Copied => "copied",
+            Self::Behind => "behind",
+            Self::Slave => "slave",
+            Self::MayHaveLost => "doubtful",
+        }
+    }
+
+    /// Whether a master with this log begins with a pause.
+    pub(crate) fn needs_pause(self) -> bool {
+        !matches!(self, Self::Complete | Self::Copied)
+    }
+
+    /// Whether silent replicas are worth `maxWaitForReplicasMillis`, because they may have more.
+    pub(crate) fn waits_for_replicas(self) -> bool {
+        matches!(self, Self::Copied | Self::MayHaveLost)
+    }
+}
+
+/// The facts about the run that has ended. Read them before the store is opened, because that changes them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RunFacts {
+    /// The content of `lastRun`; `None` for a new store, and for one of RocketMQ or Skua 0.2.0.
+    pub record: Option<String>,
+    /// The present identity of that file.
+    pub identity: u128,
+    /// The present page cache of the store's folders; `None` if the system cannot tell.
+    pub page_cache: Option<String>,
+    pub was_killed: bool,
+    pub has_disk_failed: bool,
+}
+
+/// The result of [`RunFacts::judge`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Judgement {
+    /// The writes of the last run alone that may be missing.
+    pub lost: LostWrites,
+    /// This includes the unresolved verdicts of earlier runs.
+    pub verdict: Verdict,
+    /// How the last run has ended, for the log.
+    pub cause: &'static str,
+}
+
+impl RunFacts {
+    pub(crate) fn read(runtime: &Runtime, store: &StoreOptions) -> Self {
+        let (disk, path) = (runtime.disk(), store.root.join(LAST_RUN_FILE));
+        let folders = [&store.root, &store.commit_log].into_iter().chain(&store.commit_log_more);
+        let caches: Option<BTreeSet<_>> =
+            folders.map(|folder| runtime.system().page_cache_id(folder)).collect();
+        Self {
+            record: disk.read_text(&path).unwrap_or_else(|_| Some(String::new())),
+            identity: disk.identity(&path).unwrap_or(0),
+            page_cache: caches.map(|ids| Vec::from_iter(ids).join("+")),
+            was_killed: disk.exists(&store.root.join("abort")),
+            has_disk_failed: disk.exists(&store.root.join("disk-failed")),
+        }
+    }
+
+    pub(crate) fn judge(&self) -> Judgement {
+        let loss = |cause| Judgement {
+            lost: LostWrites::Acknowledged,
+            verdict: Verdict::MayHaveLost,
+            cause,
+        };
+        let no_loss = |verdict, cause| Judgement { lost: LostWrites::None, verdict, cause };
+        let was_stopped = !self.was_killed && !self.has_disk_failed;
+        let words = match &self.record {
+            None if was_stopped => return no_loss(Verdict::Complete, "none is recorded"),
+            None => return loss("a crash, and the file lastRun is missing"),
+            Some(text) => Vec::from_iter(text.split_whitespace()),
+        };
+        let earlier = Verdict::ALL.into_iter().find(|it| words.last() == Some(&it.label()));
+        let (&[FORMAT_VERSION, page_cache, identity, flush, _], Some(earlier)) =
+            (&words[..], earlier)
+        else {
+            return loss("the store was restored, or the file lastRun is damaged");
+        };
+        let is_copy = identity != format!("{:x}", self.identity);
+        if was_stopped && is_copy {
+            let verdict = if earlier == Verdict::Complete { Verdict::Copied } else { earlier };
+            return no_loss(verdict, "a stop, and the store is a copy");
+        } else if was_stopped {
+            return no_loss(earlier, "a stop");
+        }
+        let cause = match &self.page_cache {
+            _ if is_copy => "the store is a copy of one that was not stopped",
+            _ if self.has_disk_failed => "a disk error",
+            Some(now) if now == page_cache => return no_loss(earlier, "a crash of the process"),
+            Some(_) => "a crash, and then a boot or a new mount",
+            None => "a crash, and this system does not show whether the mount is new",
+        };
+        if flush == FLUSHED && !is_copy {
+            return Judgement { lost: LostWrites::Unacknowledged, verdict: earlier, cause };
+        }
+        // A slave that is promoted by hand must still know that it was a slave.
+        let stays = earlier == Verdict::Slave;
+        Judgement { verdict: if stays { earlier } else { Verdict::MayHaveLost }, ..loss(cause) }
+    }
+}
+
+/// The file `lastRun` of the running broker.
 pub(crate) struct LastRun {
     runtime: Runtime,
     path: PathBuf,
+    page_cache: Option<String>,
     shows_unflushed: bool,
-    has_all_writes: bool,
-    may_lack_records: AtomicBool,
-    writing: Mutex<()>,
+    verdict: Mutex<Verdict>,
+    /// The verdict that this run has written. Locked during a write.
+    written: Mutex<Option<Verdict>>,
 }
 
 impl LastRun {
-    /// Judges the last run, and records this one. `was_killed`: the last run did not end in order.
-    /// `is_copy`: this broker starts as a slave that only an operator can promote.
-    pub(crate) fn open(
+    /// Writes nothing yet.
+    pub(crate) fn new(
         runtime: &Runtime,
         settings: &Settings,
-        was_killed: bool,
-        is_copy: bool,
-    ) -> Arc<Self> {
+        page_cache: Option<String>,
+        verdict: Verdict,
+    ) -> Self {
         let keys = &settings.store;
-        let mut run = Self {
+        Self {
             runtime: runtime.clone(),
             path: Path::new(&keys.store_path_root_dir).join(LAST_RUN_FILE),
+            page_cache,
             shows_unflushed: keys.flush_disk_type == FlushDiskType::AsyncFlush
                 || keys.read_un_committed,
-            has_all_writes: false,
-            may_lack_records: AtomicBool::new(false),
-            writing: Mutex::default(),
-        };
-        let doubt;
-        (doubt, run.has_all_writes) = run.judge(was_killed);
-        if let Some(cause) = doubt.filter(|_| !is_copy) {
-            skua_coverage::warn!(
-                cause,
-                "the commit log may lack messages that consumers have seen"
-            );
+            verdict: Mutex::new(verdict),
+            written: Mutex::default(),
         }
-        run.save(doubt.is_some() || is_copy);
-        Arc::new(run)
     }
 
-    /// Returns why the log may lack records, and [`has_all_writes`](Self::has_all_writes).
-    fn judge(&self, was_killed: bool) -> (Option<&'static str>, bool) {
-        let disk = self.runtime.disk();
-        let has_lost_cache = self.has_lost_cache();
-        let text = match disk.read_text(&self.path) {
-            // The store is new, or is from RocketMQ or Skua 0.2.0.
-            Ok(None) => return ((was_killed && self.shows_unflushed).then_some("a crash"), false),
-            text => text.ok().flatten().unwrap_or_default(),
-        };
-        let words: Vec<_> = text.split_whitespace().collect();
-        let [FORMAT_VERSION, boot, identity, shown, log] = words[..] else {
-            return (Some("the file lastRun was changed"), false);
-        };
-        let has_failed = disk.exists(&self.path.with_file_name("disk-failed"));
-        let is_cut_off = was_killed && (boot != self.boot() || has_lost_cache || has_failed);
-        let is_copy = identity != self.identity(&self.path);
-        let doubt = if log != LOG_COMPLETENESS_LABELS[0] {
-            Some("this broker was a slave, or has not made up for an earlier loss")
-        } else if is_copy {
-            Some("the store is a copy")
-        } else if is_cut_off && shown != VISIBILITY_LABELS[0] {
-            Some("the machine or its disk has failed")
-        } else {
-            None
-        };
-        (doubt, !is_cut_off && !is_copy)
+    pub(crate) fn verdict(&self) -> Verdict {
+        *lock(&self.verdict)
     }
 
-    /// Whether the store has everything that the last run has written, also without a sync.
-    pub(crate) fn has_all_writes(&self) -> bool {
-        self.has_all_writes
-    }
-
-    /// Whether the page cache does not have the file any more, as after a new mount of its disk.
-    fn has_lost_cache(&self) -> bool {
-        let Ok(file) = self.runtime.disk().open_read(&self.path) else { return false };
-        let is_cached = || file.read_cached(&mut [0], 0).is_ok();
-        // Some file systems never say that they have a page.
-        !is_cached() && file.read_at(&mut [0], 0).is_ok() && is_cached()
-    }
-
-    fn boot(&self) -> String {
-        format!("{:032x}", u128::from_be_bytes(self.runtime.system().boot_id()))
-    }
-
-    fn identity(&self, path: &Path) -> String {
-        format!("{:x}", self.runtime.disk().identity(path).unwrap_or(0))
-    }
-
-    pub(crate) fn may_lack_records(&self) -> bool {
-        self.may_lack_records.load(Ordering::SeqCst)
-    }
-
-    /// What this broker knows if it becomes master without a handover.
+    /// The state of the log if this broker becomes master without a handover.
     pub(crate) fn succession(&self) -> LogCompleteness {
-        if self.may_lack_records() {
+        if self.verdict().needs_pause() {
             LogCompleteness::MayLackRecords
         } else {
             LogCompleteness::Clean
         }
     }
 
-    /// Writes to the disk if the doubt begins or ends.
-    pub(crate) fn set(&self, may_lack_records: bool) {
-        if self.may_lack_records() != may_lack_records {
-            self.save(may_lack_records);
-        }
+    /// Replaces the facts of the last run. Call this when all that follows from them is on the disk.
+    pub(crate) fn record(&self) {
+        self.set(self.verdict());
     }
 
-    /// The broker goes on after a failure, because consumers must be served from a full disk, too.
-    fn save(&self, may_lack_records: bool) {
-        let _writing = lock(&self.writing);
-        self.may_lack_records.store(may_lack_records, Ordering::SeqCst);
-        if let Err(error) = self.write(may_lack_records) {
-            skua_coverage::warn!(%error, "the next start may not notice a loss of messages");
+    /// Like [`set`](Self::set), for a log that lacks records which consumers may have seen elsewhere.
+    pub(crate) fn note_behind(&self) -> bool {
+        self.set(Some(self.verdict()).filter(|it| it.needs_pause()).unwrap_or(Verdict::Behind))
+    }
+
+    /// Waits for the disk, and returns false if that fails. The verdict then counts only for this run,
+    /// because consumers must be served from a full disk, too.
+    pub(crate) fn set(&self, verdict: Verdict) -> bool {
+        let mut written = lock(&self.written);
+        *lock(&self.verdict) = verdict;
+        if *written != Some(verdict) {
+            let result = self.write(verdict).inspect_err(|error| {
+                skua_coverage::warn!(%error, "the next start may not notice a loss of messages");
+            });
+            *written = result.is_ok().then_some(verdict);
         }
+        written.is_some()
     }
 
     /// Each write makes a new file, so that a copy of an earlier one cannot have its identity.
-    fn write(&self, may_lack_records: bool) -> DiskResult<()> {
+    fn write(&self, verdict: Verdict) -> DiskResult<()> {
         let (disk, new) = (self.runtime.disk(), self.path.with_extension("tmp"));
         disk.remove(&new)?;
         disk.create(&new, 0, FileAllocation::Sparse)?;
-        let (boot, identity) = (self.boot(), self.identity(&new));
-        let shown = VISIBILITY_LABELS[usize::from(self.shows_unflushed)];
-        let log = LOG_COMPLETENESS_LABELS[usize::from(may_lack_records)];
-        disk.write_whole(
-            &new,
-            format!("{FORMAT_VERSION} {boot} {identity} {shown} {log}\n").as_bytes(),
-        )?;
+        let identity = disk.identity(&new).unwrap_or(0);
+        let page_cache = self.page_cache.as_deref().unwrap_or("unknown");
+        let flush = if self.shows_unflushed { "unflushed" } else { FLUSHED };
+        let line =
+            format!("{FORMAT_VERSION} {page_cache} {identity:x} {flush} {}\n", verdict.label());
+        disk.write_whole(&new, line.as_bytes())?;
         disk.rename(&new, &self.path)?;
         disk.sync_dir(self.path.parent().unwrap_or(Path::new(".")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use skua_raft::LostWrites::{self, Acknowledged, Unacknowledged};
+
+    use super::RunFacts;
+    use super::Verdict::*;
+
+    #[test]
+    fn each_end_of_a_run_has_its_verdict() {
+        let nothing = LostWrites::None;
+        let cases = [
+            ("", "", nothing, Complete),
+            ("", "killed", Acknowledged, MayHaveLost),
+            ("restored", "", Acknowledged, MayHaveLost),
+            ("1 cache 7 unflushed other", "", Acknowledged, MayHaveLost),
+            ("1 cache 7 unflushed whole", "", nothing, Complete),
+            ("1 older 7 unflushed whole", "", nothing, Complete),
+            ("1 cache 7 unflushed whole", "killed", nothing, Complete),
+            ("1 older 7 unflushed whole", "killed", Acknowledged, MayHaveLost),
+            ("1 older 7 flushed whole", "killed", Unacknowledged, Complete),
+            ("1 cache 7 unflushed whole", "failed", Acknowledged, MayHaveLost),
+            ("1 unknown 7 unflushed whole", "killed blind", Acknowledged, MayHaveLost),
+            ("1 unknown 7 unflushed whole", "blind", nothing, Complete),
+            ("1 cache 8 unflushed whole", "", nothing, Copied),
+            ("1 cache 8 flushed whole", "killed", Acknowledged, MayHaveLost),
+            ("1 cache 8 flushed doubtful", "", nothing, MayHaveLost),
+            ("1 cache 7 flushed doubtful", "", nothing, MayHaveLost),
+            ("1 cache 7 flushed copied", "killed", nothing, Copied),
+            ("1 older 7 unflushed copied", "killed", Acknowledged, MayHaveLost),
+            ("1 older 7 unflushed behind", "killed", Acknowledged, MayHaveLost),
+            ("1 older 7 unflushed slave", "killed", Acknowledged, Slave),
+        ];
+        for (record, end, lost, verdict) in cases {
+            let facts = RunFacts {
+                record: Some(record.to_owned()).filter(|text| !text.is_empty()),
+                identity: 7,
+                page_cache: (!end.contains("blind")).then(|| "cache".to_owned()),
+                was_killed: end.contains("killed"),
+                has_disk_failed: end.contains("failed"),
+            };
+            let judged = facts.judge();
+            assert_eq!((judged.lost, judged.verdict), (lost, verdict), "{record}, {end}");
+        }
     }
 }

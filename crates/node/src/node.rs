@@ -21,7 +21,7 @@ use crate::deletion_notices::DeletionNotices;
 use crate::elector::controller::{self, ControllerElector};
 use crate::elector::raft::{self, RaftAdmin, RaftElector, peers};
 use crate::java_slaves::JavaSlaves;
-use crate::last_run::LastRun;
+use crate::last_run::{LastRun, RunFacts, Verdict};
 use crate::name_servers::NameServers;
 use crate::outbound::OutboundCalls;
 use crate::peer_auth::PeerAuth;
@@ -92,15 +92,16 @@ impl BrokerNode {
     ) -> anyhow::Result<(Self, Ports)> {
         let auth = PeerAuth::of(&settings)?;
         let group = peers::group_options(&settings)?;
-        let group = group.map(|group| peers::for_machine(group, runtime.system())).transpose()?;
+        let mut group =
+            group.map(|group| peers::for_machine(group, runtime.system())).transpose()?;
         if let Some(group) = &group {
             // Java: the broker id of a follower is its member number plus one.
             settings.broker.broker_id = i64::try_from(group.id.0).unwrap_or(1);
         }
         let settings = Arc::new(settings);
         let is_slave = settings.store.broker_role == BrokerRole::Slave && group.is_none();
-        let OpenedStore { store, name_servers, copies, replica_set, may_be_javas } =
-            open_store(runtime, &settings, group.as_ref(), &address).await?;
+        let OpenedStore { store, name_servers, copies, replica_set, may_be_javas, run } =
+            open_store(runtime, &settings, group.as_mut(), &address).await?;
 
         // Otherwise the next start would take this one for a crash.
         let close = |_: &anyhow::Error| {
@@ -111,9 +112,16 @@ impl BrokerNode {
         let tiered = tiered::open(runtime, &settings, &store, &address).await.inspect_err(close)?;
 
         let rules = ReplicaSetOptions::of(&settings);
-        let was_killed = store.recovered().was_killed;
-        let last_run =
-            LastRun::open(runtime, &settings, was_killed, is_slave && !rules.has_elections);
+        let judged = run.judge();
+        let verdict =
+            if is_slave && !rules.has_elections { Verdict::Slave } else { judged.verdict };
+        if verdict == Verdict::MayHaveLost {
+            skua_coverage::warn!(
+                cause = judged.cause,
+                "the commit log may lack messages that consumers have seen"
+            );
+        }
+        let last_run = Arc::new(LastRun::new(runtime, &settings, run.page_cache, verdict));
         let use_files = Path::new(&settings.store.store_path_root_dir)
             .join("config")
             .join(skua_store::USE_FILES_MARKER);
@@ -128,7 +136,11 @@ impl BrokerNode {
             tracing::info!(cause, "the tables are taken from the files in config/");
         }
 
-        let withheld = store.restore_high_watermark(last_run.has_all_writes() && !was_used)?;
+        let withheld = store
+            .restore_high_watermark(judged.lost == skua_raft::LostWrites::None && !was_used)?;
+        if group.is_none() || judged.lost == skua_raft::LostWrites::None {
+            last_run.record();
+        }
         if let Some(from) =
             withheld.filter(|_| settings.store.broker_role == BrokerRole::SyncMaster)
         {
@@ -150,7 +162,9 @@ impl BrokerNode {
         let lacks = if is_slave || group.is_some() {
             None
         } else {
-            slaves.find_missing_log(&store, settings.store.store_path_root_dir.as_ref()).await
+            slaves
+                .find_missing_log(&store, settings.store.store_path_root_dir.as_ref(), verdict)
+                .await
         };
         // An empty master may still get its log from a slave. Its promotion is checked after that.
         let may_be_filled = lacks.is_some() && store.appended() == store.min_physical_offset();
@@ -466,13 +480,14 @@ struct OpenedStore {
     replica_set: Option<Arc<ReplicaSet>>,
     /// False for the store of a member of a Raft group, which RocketMQ cannot open.
     may_be_javas: bool,
+    run: RunFacts,
 }
 
 /// Does what the last run has requested, and opens the store. Damage is healed from other brokers.
 async fn open_store(
     runtime: &Runtime,
     settings: &Arc<Settings>,
-    group: Option<&RaftOptions>,
+    mut group: Option<&mut RaftOptions>,
     address: &str,
 ) -> anyhow::Result<OpenedStore> {
     let (mut options, disk) = (runtime.store_options(settings)?, &**runtime.disk());
@@ -490,7 +505,11 @@ async fn open_store(
     let name_servers = NameServers::start(runtime, &settings.broker).await?;
     let copies =
         RepairPeers::of_broker(runtime, settings, &name_servers, address, replica_set.clone());
-    if let Some(group) = group
+    let run = RunFacts::read(runtime, &options);
+    if let Some(group) = &mut group {
+        group.lost_writes = run.judge().lost;
+    }
+    if let Some(group) = &group
         && let Err(error) = raft::prepare_store(runtime, group, &mut options)
     {
         return Err(raft::replace_if_broken(runtime, error, settings, &copies).await);
@@ -511,7 +530,7 @@ async fn open_store(
     if ends_at.is_some() {
         refill::truncation_done(disk, &root)?;
     }
-    Ok(OpenedStore { store, name_servers, copies, replica_set, may_be_javas })
+    Ok(OpenedStore { store, name_servers, copies, replica_set, may_be_javas, run })
 }
 
 /// Runs one kind of the broker's timed work at each of its deadlines, and when the broker asks for it.

@@ -16,7 +16,7 @@ use skua_store::Store;
 use skua_tiered::TieredStore;
 use tokio::sync::watch;
 
-use crate::last_run::LastRun;
+use crate::last_run::{LastRun, Verdict};
 use crate::replica_set::ReplicaSet;
 use crate::runtime::{Instant, Runtime};
 
@@ -180,7 +180,10 @@ impl RoleChanger {
             if let Some(ms) = promotion.slaves_come_ms {
                 broker.await_slaves(runtime.monotonic().plus(ms));
             }
-            own.last_run.set(promotion.succession == LogCompleteness::MayLackRecords);
+            match promotion.succession {
+                LogCompleteness::MayLackRecords => own.last_run.note_behind(),
+                LogCompleteness::Clean => own.last_run.set(Verdict::Complete),
+            };
             let step = lock(&own.step);
             let registered = broker.lead(promotion.epoch, promotion.succession, runtime.now())?;
             drop(step);
@@ -193,16 +196,17 @@ impl RoleChanger {
 
     /// Notes that the log of this master needs no further pause. Waits for the disk.
     pub(crate) fn mark_log_complete(&self) {
-        if self.last_run.may_lack_records() && self.store.flush_now().is_ok() {
-            self.last_run.set(false);
+        if self.last_run.verdict() != Verdict::Complete && self.store.flush_now().is_ok() {
+            self.last_run.set(Verdict::Complete);
         }
     }
 
     /// Notes that this slave has everything that its elected master has confirmed.
     pub(crate) async fn note_caught_up(&self) {
-        if self.last_run.may_lack_records() {
+        if self.last_run.verdict() != Verdict::Complete {
             let (store, last_run) = (self.store.clone(), self.last_run.clone());
-            let noted = move |_: &Runtime| store.flush_now().map(|()| last_run.set(false));
+            let noted =
+                move |_: &Runtime| store.flush_now().map(|()| last_run.set(Verdict::Complete));
             let _ = self.runtime.spawn_blocking(noted).await;
         }
     }
@@ -235,7 +239,7 @@ impl RoleChanger {
         let followed = self.runtime.spawn_blocking(move |runtime| {
             broker.follow(id, runtime.now());
             if !is_elected {
-                last_run.set(true);
+                last_run.set(Verdict::Slave);
             }
         });
         if let Err(error) = followed.await {

@@ -139,8 +139,9 @@ pub trait OperatingSystem: Send + Sync {
     fn memory(&self) -> MemoryBudget {
         MemoryBudget::UNLIMITED
     }
-    /// Changes at each start of the machine.
-    fn boot_id(&self) -> [u8; 16];
+    /// A word that stays the same as long as the kernel keeps the unsynced writes to this folder. It
+    /// changes with a boot, and when the file system is mounted again. `None` if the system cannot tell.
+    fn page_cache_id(&self, folder: &std::path::Path) -> Option<String>;
     fn process_id(&self) -> u32;
     /// Bytes that nobody can predict.
     fn random(&self) -> io::Result<[u8; 32]>;

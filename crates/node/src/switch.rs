@@ -11,7 +11,6 @@
 
 mod java_takeover;
 
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -27,6 +26,7 @@ use skua_store::Store;
 use tokio::sync::{Mutex, watch};
 
 use crate::elector::controller::ManualElections;
+use crate::last_run::Verdict;
 use crate::name_servers::NameServers;
 use crate::role::{BROKER_STOPPING_ERROR, ClosedLog, HandoverError, Promotion, RoleChanger};
 use crate::runtime::{RpcClient, Runtime};
@@ -248,10 +248,9 @@ impl MasterSwitch {
         let (runtime, role) = (&self.parts.runtime, self.role()?);
         let broker = role.broker.clone();
         let answer = TakeOverResponse { ha_address: broker.ha_address().into() };
-        if self.parts.store.is_controlled() {
+        if let Some(elections) = &self.parts.elections {
             // The master is about to ask the controller to elect this broker.
-            role.handed_over_at.store(asked.offset as u64, Ordering::SeqCst);
-            return Ok(answer);
+            return elections.expect_election(asked.offset).await.map(|()| answer);
         }
         let id = match broker.role() {
             // This broker took over before, and the answer was lost. It may have restarted since.
@@ -336,8 +335,9 @@ impl PairSwitchSteps<'_> {
             slaves_come_ms: Some(SLAVE_CONNECT_TIMEOUT_MS),
         };
         // After a power cut, a master with a shorter log would make the other broker truncate its own.
-        let store = self.store.clone();
-        let flushed = self.runtime.spawn_blocking(move |_| store.flush_now()).await;
+        let (store, last_run) = (self.store.clone(), self.role.last_run.clone());
+        let flush = move |_: &Runtime| store.flush_now().map(|()| last_run.set(Verdict::Complete));
+        let flushed = self.runtime.spawn_blocking(flush).await;
         flushed.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
         if let Err(cause) = self.save(kind, MASTER_ID).await {
             // The write may have failed only at its last sync.

@@ -121,8 +121,6 @@ pub struct RaftNode {
     opened: Millis,
     now: Millis,
     ticks: u64,
-    /// When the last message from a leader came.
-    leader_heard: Millis,
     /// The member that said that this member was removed from the group. While set, this member
     /// does not try to become the leader.
     removed_by: Option<PeerId>,
@@ -251,18 +249,15 @@ impl RaftNode {
         }
     }
 
-    /// Syncs everything and marks the run as ended in order, so that the next start does not
-    /// suspect lost entries. Call this before the store is closed, and call no other method after
-    /// it.
+    /// Syncs everything. Call this before the store is closed, and call no other method after it.
     pub fn close(&mut self) -> Result<(), GroupError> {
         self.store.close_appends();
         if self.pending.is_some() {
-            // Some entries could not be written, so this run counts as a crash.
+            // Some entries could not be written. The store syncs the others when it closes.
             return Ok(());
         }
         block_in_place(|| self.store.flush_now())?;
         let mut log = self.log.lock();
-        log.state.clean = true;
         let (applied, end) = (log.applied, log.index.end_of(log.applied)?);
         (log.state.committed, log.state.committed_end) = (applied, end.unwrap_or(0));
         log.save(true)?;
@@ -284,6 +279,7 @@ impl RaftNode {
 
     /// The state of this member and what it knows of the others.
     pub fn status(&self) -> RaftNodeStatus {
+        let awaited = self.awaited_voters();
         let successor = self.successor();
         let log = self.log.lock();
         let leads = self.node.raft.state == StateRole::Leader;
@@ -352,6 +348,7 @@ impl RaftNode {
                 .peer_errors
                 .iter()
                 .map(|(id, what)| (PeerId(*id), what.clone()))
+                .chain(awaited)
                 .collect(),
         }
     }

@@ -72,7 +72,7 @@ pub use error::{ChangeError, FrameError, GroupError, OpenError};
 pub use frame::{FRAME_HEADER_LEN, frame_len, is_append_or_heartbeat};
 pub use group::{LogHint, RaftEffect, RaftNode, SenderKind, log_hint};
 pub use members::MembershipChange;
-pub use options::{IN_FLIGHT_BYTES_MAX, Peer, PeerId, RaftOptions};
+pub use options::{IN_FLIGHT_BYTES_MAX, LostWrites, Peer, PeerId, RaftOptions};
 pub use restore::{RestoredMember, restore_single_member};
 pub use state::saved_origin;
 pub use status::{PeerStatus, RaftNodeStatus, RaftRole};

@@ -56,8 +56,8 @@ pub struct RaftOptions {
     /// With `ASYNC_FLUSH`, the time between two syncs (`flushIntervalCommitLog`). If all members
     /// lose power at once, the group loses at most the messages of this time.
     pub flush_ms: u64,
-    /// The machine's boot id. A new id means that the page cache was lost.
-    pub boot: [u8; 16],
+    /// The owner's verdict about the last run.
+    pub lost_writes: LostWrites,
     /// A random number: the seed of the election timeouts, and of the origin of a new group.
     pub seed: u64,
     /// The time between two calls of [`RaftNode::tick`](crate::RaftNode::tick).
@@ -65,9 +65,8 @@ pub struct RaftOptions {
     pub heartbeat_ticks: usize,
     /// The fewest ticks without a leader before an election. The most is twice this number.
     pub election_ticks: usize,
-    /// The time that a member waits for a leader if it may have forgotten something, or if it has
-    /// not heard from all members of a new group.
-    pub hold_ms: u64,
+    /// The time for which a new group waits for members that have never started.
+    pub bootstrap_wait_ms: u64,
     /// `dLegerWaitForAllPeers`: a new group does not begin without one of its members.
     pub waits_for_all: bool,
     /// The most bytes of the commit log in one entry, unless a single record is longer.
@@ -85,6 +84,16 @@ pub struct RaftOptions {
     pub index_file_slots: u64,
 }
 
+/// The writes of the last run that the disk may lack.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LostWrites {
+    None,
+    /// Files may be torn, but each acknowledgement had waited for a sync.
+    Unacknowledged,
+    /// Acknowledged entries may be missing, too.
+    Acknowledged,
+}
+
 impl RaftOptions {
     pub fn new(root: impl Into<PathBuf>, group: &str, id: PeerId, peers: Vec<Peer>) -> Self {
         Self {
@@ -94,12 +103,12 @@ impl RaftOptions {
             peers,
             sync: false,
             flush_ms: 500,
-            boot: [0; 16],
+            lost_writes: LostWrites::None,
             seed: id.0,
             tick_ms: 25,
             heartbeat_ticks: 2,
             election_ticks: 12,
-            hold_ms: 10_000,
+            bootstrap_wait_ms: 10_000,
             waits_for_all: false,
             entry_bytes: 1 << 20,
             message_bytes: MESSAGE_BYTES_MAX,

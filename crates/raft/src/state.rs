@@ -4,7 +4,7 @@
 //! synced, so a power cut cannot destroy the last vote.
 //!
 //! ```text
-//! | 4 "SKRS" | 4 version | 4 length | 8 number | 8 group | 8 self | 8 life | 16 boot | 1 flags |
+//! | 4 "SKRS" | 4 version | 4 length | 8 number | 8 group | 8 self | 8 life | 16 unused | 1 flags |
 //! | 8 term | 8 vote | 8 committed | 8 its end in the commit log | 24 base: index, term, end |
 //! | 16 floor: index, term | 8 origin | 8 index of the members | members | first members |
 //! | for each known peer: 8 id, 8 life, 8 life before | 4 CRC |
@@ -39,9 +39,6 @@ pub(crate) struct PersistentState {
     /// Identifies one run of the process ("life"): the time of its start, or the life before plus a
     /// small number if the clock went back. Members drop frames from an earlier life of a peer.
     pub incarnation: u64,
-    pub boot: [u8; 16],
-    /// The last run ended in order, with everything synced.
-    pub clean: bool,
     /// The log is being copied from the leader. The commit log is longer than the entries say.
     pub copying: bool,
     /// The member may have forgotten acknowledged entries. It does not vote until it has them
@@ -90,8 +87,9 @@ impl PersistentState {
         for field in [number, self.group, self.id, self.incarnation] {
             out.extend(field.to_be_bytes());
         }
-        out.extend(self.boot);
-        let flags = [self.clean, self.copying, self.suspect, self.store_is_lost];
+        // Skua 0.3.0 reads these zeros and the first flag as a power cut, which is the safe side.
+        out.extend([0; 16]);
+        let flags = [false, self.copying, self.suspect, self.store_is_lost];
         out.push(flags.iter().rev().fold(0, |bits, flag| bits << 1 | u8::from(*flag)));
         let CompactedEntry { index, term, end } = self.base;
         let fields = [
@@ -137,8 +135,7 @@ impl PersistentState {
         let mut reader = WireReader(&checked[12..]);
         let number = reader.u64()?;
         let (group, id, incarnation) = (reader.u64()?, reader.u64()?, reader.u64()?);
-        let mut boot = [0; 16];
-        boot.copy_from_slice(reader.take(16)?);
+        reader.take(16)?;
         let flags = reader.u8()?;
         let (term, vote) = (reader.u64()?, reader.u64()?);
         let (committed, committed_end) = (reader.u64()?, reader.u64()?);
@@ -157,8 +154,6 @@ impl PersistentState {
             group,
             id,
             incarnation,
-            boot,
-            clean: flags & 1 != 0,
             copying: flags & 2 != 0,
             suspect: flags & 4 != 0,
             store_is_lost: flags & 8 != 0,

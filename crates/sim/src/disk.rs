@@ -17,23 +17,34 @@ use skua_store::{Disk, WriteMethod};
 use self::FailingCalls::{Opens, Reads, Writes};
 use crate::planted::InjectedBug;
 
-/// The files that have been used since the kernel dropped its clean pages; `None` if it never has.
 #[derive(Debug, Default)]
-pub(crate) struct PageCache(Mutex<Option<BTreeSet<PathBuf>>>);
+pub(crate) struct PageCache {
+    /// The files that have been used since the kernel dropped its clean pages; `None` if it never has.
+    files: Mutex<Option<BTreeSet<PathBuf>>>,
+    mounts: Mutex<u64>,
+}
 
 impl PageCache {
+    pub(crate) fn remount(&self) {
+        *lock(&self.mounts) += 1;
+    }
+
+    pub(crate) fn mounts(&self) -> u64 {
+        *lock(&self.mounts)
+    }
+
     pub(crate) fn evict(&self) {
-        *lock(&self.0) = Some(BTreeSet::new());
+        *lock(&self.files) = Some(BTreeSet::new());
     }
 
     fn load(&self, path: &Path) {
-        if let Some(files) = &mut *lock(&self.0) {
+        if let Some(files) = &mut *lock(&self.files) {
             files.insert(path.to_owned());
         }
     }
 
     fn has(&self, path: &Path) -> bool {
-        lock(&self.0).as_ref().is_none_or(|files| files.contains(path))
+        lock(&self.files).as_ref().is_none_or(|files| files.contains(path))
     }
 }
 

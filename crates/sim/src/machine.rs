@@ -447,6 +447,9 @@ impl Machine {
         self.process.take().inspect(|process| process.kill());
         self.running.take();
         self.host.disk.reboot(crash);
+        if crash == CrashKind::Power {
+            self.host.cache.remount();
+        }
         self.host.stall_ends.set(None);
         self.has_bad_disk.set(self.host.errors.is_on());
         self.note(EventKind::WentDown { machine: self.name.clone(), how });

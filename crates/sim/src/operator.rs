@@ -255,7 +255,10 @@ impl Operator {
         let copied_at = cluster.history().now();
         let backup = async {
             machine.stop_or_kill().await;
-            machine.host.disk.copy()
+            let copy = machine.host.disk.copy();
+            skua_store::note_possible_loss(&copy, "/store".as_ref())
+                .expect("a disk without faults");
+            copy
         };
         let copy = machine.keep_down(backup).await;
         world.sleep(ms).await;

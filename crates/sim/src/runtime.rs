@@ -388,8 +388,8 @@ impl OperatingSystem for SimRuntime {
         4
     }
 
-    fn boot_id(&self) -> [u8; 16] {
-        (u128::from(self.ports.network.boots(self.process.host.ip)) + 1).to_be_bytes()
+    fn page_cache_id(&self, _: &std::path::Path) -> Option<String> {
+        Some(self.process.host.cache.mounts().to_string())
     }
 
     fn process_id(&self) -> u32 {

@@ -19,6 +19,7 @@ pub mod java_options;
 mod logging;
 mod memory;
 mod object_store;
+mod page_cache;
 mod panics;
 mod playground;
 mod role;

@@ -249,17 +249,8 @@ impl OperatingSystem for LinuxSystem {
         thread::available_parallelism().map_or(1, usize::from)
     }
 
-    fn boot_id(&self) -> [u8; 16] {
-        let text = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
-        let digits: Vec<u8> = text.bytes().filter(u8::is_ascii_hexdigit).collect();
-        let mut boot = [0; 16];
-        for (byte, pair) in boot.iter_mut().zip(digits.chunks(2)) {
-            *byte = std::str::from_utf8(pair)
-                .ok()
-                .and_then(|pair| u8::from_str_radix(pair, 16).ok())
-                .unwrap_or(0);
-        }
-        boot
+    fn page_cache_id(&self, folder: &std::path::Path) -> Option<String> {
+        crate::page_cache::id(folder)
     }
 
     fn process_id(&self) -> u32 {

@@ -93,6 +93,7 @@ fn a_broker_is_killed_and_later_restored_from_a_backup() {
     let backup = scene.path().join("backup");
     broker.stop();
     copy_tree(&broker.store(), &backup);
+    fs::write(backup.join("lastRun"), "restored\n").expect("the mark of a backup");
     broker.start_again(Kind::Skua);
     send_and_get(&mut driver, "lost", 5);
     broker.stop();

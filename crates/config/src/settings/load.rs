@@ -346,6 +346,9 @@ impl Settings {
             // The broker takes no messages until the controller has given it an id and a role.
             (self.store.broker_role, self.broker.broker_id) = (BrokerRole::Slave, 1);
             self.store.all_ack_in_sync_state_set |= self.given("allAckInSyncStateSet").is_none();
+            if self.given("maxWaitForReplicasMillis").is_none() {
+                self.broker.max_wait_for_replicas_ms = 600_000;
+            }
         }
         match (self.store.broker_role, self.broker.broker_id) {
             // A group elects its master. As in RocketMQ, both keys have no effect then.

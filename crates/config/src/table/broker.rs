@@ -310,8 +310,8 @@ config_table! {
     live open max_requests_per_second_of_connection "maxRequestsPerSecondOfConnection": i32 = 0, in 0..=INT_MAX;
     /// Minutes after which an unused counter is removed; -1 means never.
     inert open "maxStatsIdleTimeInMinutes": i32 = -1;
-    /// Not a key of RocketMQ: milliseconds that an elected broker waits for the other replicas, if its log is empty or may have lost its end in a power failure.
-    live open max_wait_for_replicas_ms "maxWaitForReplicasMillis": i64 = 600_000, in 0..=i64::MAX;
+    /// Not a key of RocketMQ: milliseconds that a new master waits for silent replicas, if its disk may have lost writes. In controller mode the default is 600000. A Raft group waits without a limit.
+    live open max_wait_for_replicas_ms "maxWaitForReplicasMillis": i64 = 5_000, in 0..=i64::MAX;
     /// Not a key of RocketMQ: the most pulls of a subscription group that wait for messages at the same time. 0 means no limit.
     live open max_waiting_pulls_of_group "maxWaitingPullsOfGroup": i32 = 0, in 0..=INT_MAX;
     /// Java classes that wrap the store, such as the tiered store.

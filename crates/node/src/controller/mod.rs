@@ -34,7 +34,8 @@ impl ControllerNode {
         settings: Settings,
         auth: &PeerAuth,
     ) -> anyhow::Result<Self> {
-        let group = peers::for_machine(peers::controller_options(&settings)?, runtime.system())?;
+        let mut group =
+            peers::for_machine(peers::controller_options(&settings)?, runtime.system())?;
         let mut options = ControllerLog::store_options(&group.root);
         runtime.system().size_store(&mut options);
         let cannot_open = || {
@@ -44,6 +45,10 @@ impl ControllerNode {
             )
         };
         check_start(&options, &**runtime.disk()).with_context(cannot_open)?;
+        if crate::last_run::RunFacts::read(runtime, &options).was_killed {
+            // A controller syncs before each answer, so the kind of the crash does not matter.
+            group.lost_writes = skua_raft::LostWrites::Unacknowledged;
+        }
         raft::prepare_store(runtime, &group, &mut options)?;
         let open = |runtime: &Runtime| Store::open(options, runtime.disk().clone(), runtime.now());
         let store = Arc::new(runtime.spawn_blocking(open).await?.with_context(cannot_open)?);

@@ -155,6 +155,11 @@ impl EpochLog {
         self.is_complete.load(Ordering::Relaxed)
     }
 
+    /// Notes that a master may have confirmed records that this log lacks.
+    pub(crate) fn note_incomplete(&self) {
+        self.is_complete.store(false, Ordering::Relaxed);
+    }
+
     /// From now on, `set` decides which records are confirmed.
     pub(crate) fn lead(&self, epoch: i32, set: SyncStateTracker) {
         self.is_complete.store(true, Ordering::Relaxed);

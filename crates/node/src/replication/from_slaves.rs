@@ -4,8 +4,8 @@
 //! from an older copy lacks the end, too, and an empty store lacks the whole log.
 //!
 //! A slave sends its log from its replication port, and the master follows it as a slave would.
-//! After a crash the master waits for its slaves for at most [`SLAVE_WAIT_TIMEOUT`], because producers wait, too.
-//! The time starts when a name server answers. After an orderly stop the master asks only the
+//! A master that may have lost writes waits for its slaves for `maxWaitForReplicasMillis`.
+//! The time starts when a name server answers. Otherwise the master asks only the
 //! slaves that are there. A master that never had a slave asks nobody, unless its store is empty.
 //!
 //! A master with an empty store does not serve if it finds a slave that has messages, because nobody
@@ -39,13 +39,12 @@ use super::peer_log::survey;
 use super::slave::SlaveReplicator;
 use super::{ReplicationState, slave_hosts, tables};
 use crate::known_master::KnownMaster;
+use crate::last_run::Verdict;
 use crate::name_servers::NameServers;
 use crate::replica_set::id_at;
 use crate::role::Promotion;
 use crate::runtime::{Instant, RpcClient, Runtime};
 
-/// How long the master waits for slaves that may have more of the log.
-const SLAVE_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a master with a log waits for name servers, which know the slaves. Without name servers
 /// no new client finds this broker anyway.
 const NAMESRV_WAIT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -54,7 +53,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The time limit of one answer, in milliseconds.
 const RPC_TIMEOUT_MS: u64 = 1_000;
 /// The time limit for the answer of a slave that may have missing records, in milliseconds. Two
-/// attempts fit into [`SLAVE_WAIT_TIMEOUT`].
+/// attempts fit into the default of `maxWaitForReplicasMillis`.
 const LOG_QUERY_TIMEOUT_MS: u64 = 2_400;
 /// How long to wait for further name servers after one has answered.
 const NAMESRV_GRACE_PERIOD: Duration = Duration::from_millis(100);
@@ -112,13 +111,19 @@ impl SlaveDiscovery {
     /// Finds out which part of the log this master may lack. Asks name servers only if the store is
     /// empty or has had slaves. The name servers get [`RPC_TIMEOUT_MS`] to answer, and the slaves the same
     /// time again.
-    pub(crate) async fn find_missing_log(&self, store: &Store, root: &Path) -> Option<MissingLog> {
+    pub(crate) async fn find_missing_log(
+        &self,
+        store: &Store,
+        root: &Path,
+        verdict: Verdict,
+    ) -> Option<MissingLog> {
         let runtime = &self.runtime;
         if runtime.disk().exists(&root.join(FILL_MARKER_FILE)) {
             return Some(MissingLog::Everything);
         }
         let noted = slave_hosts::noted(runtime, root);
-        if let Some(slaves) = noted.filter(|slaves| *slaves > 0 && store.recovered().was_killed) {
+        if let Some(slaves) = noted.filter(|slaves| *slaves > 0 && verdict == Verdict::MayHaveLost)
+        {
             return Some(MissingLog::End { slaves });
         }
         if store.appended() == store.min_physical_offset() {
@@ -264,14 +269,19 @@ impl LogRecoveryFromSlaves {
         skua_coverage::info!(part, "this master asks its slaves for what its log may lack");
         let mut began = runtime.instant();
         let mut said: Option<Instant> = None;
-        let (mut has_lost, mut warned) = (false, None);
+        let (mut has_lost, mut has_heard, mut warned) = (false, false, None);
         loop {
             let before = self.shared.store.appended();
             let addrs = self.slaves.addresses().await;
-            if addrs.is_some() && limit != SLAVE_WAIT_TIMEOUT {
+            if addrs.is_some() && !std::mem::replace(&mut has_heard, true) {
                 // If the name servers were lost together with the master, the slaves register again
                 // within seconds.
-                (began, limit) = (runtime.instant(), SLAVE_WAIT_TIMEOUT);
+                began = runtime.instant();
+            }
+            if has_heard {
+                // An operator can lower the key during the wait.
+                let ms = self.shared.broker.current_settings().broker.max_wait_for_replicas_ms;
+                limit = Duration::from_millis(ms.unsigned_abs());
             }
             for addr in addrs.unwrap_or_default() {
                 if self.asked.contains(&addr) {
@@ -343,7 +353,10 @@ impl LogRecoveryFromSlaves {
                 );
             }
             runtime.sleep(POLL_INTERVAL).await;
-            let lacks = self.slaves.find_missing_log(store, &self.root).await;
+            let lacks = self
+                .slaves
+                .find_missing_log(store, &self.root, self.shared.role.last_run.verdict())
+                .await;
             if lacks != Some(MissingLog::Unknown) {
                 // A name server that has lost its disk may not know a slave that has connected here.
                 let may_have_slave = connected.notified().now_or_never();
@@ -426,6 +439,9 @@ impl LogRecoveryFromSlaves {
         if let Some(id) = id.filter(|_| was_empty && self.must) {
             set.adopt(id).await?;
         }
+        // This store is old or lost, and the real one may have had more than this slave.
+        let last_run = self.shared.role.last_run.clone();
+        runtime.spawn_blocking(move |_| last_run.note_behind()).await?;
         let from = if was_empty { survey.min } else { store.appended().0 };
         if self.must {
             let to = survey.end;
@@ -457,9 +473,6 @@ impl LogRecoveryFromSlaves {
         }
         let to = store.appended();
         if self.must {
-            // The lost store may have had more than this slave.
-            let last_run = self.shared.role.last_run.clone();
-            runtime.spawn_blocking(move |_| last_run.set(true)).await?;
             store.flushed(to).await?;
             while store.dispatched() < to {
                 runtime.sleep(POLL_INTERVAL).await;

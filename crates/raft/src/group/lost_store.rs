@@ -17,18 +17,21 @@
 //! votes again only after a leader, elected by others, has filled it (`suspect.rs`).
 //!
 //! A new group cannot wait for members that have never started. If a majority has answered within
-//! `hold_ms`, and no log has an entry of a leader, the group is new.
+//! `bootstrap_wait_ms`, and no log has an entry of a leader, the group is new.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use raft::{INVALID_ID, StateRole};
 
 use super::RaftNode;
-use crate::error::GroupError;
+use crate::PeerId;
+use crate::error::{ChangeError, GroupError};
 use crate::frame::{FrameBody, FrameHeader, LastIncarnation};
 
 /// Milliseconds between two questions.
 const REQUEST_RETRY_INTERVAL_MS: i64 = 100;
+/// How often the log names the voters for which a member waits.
+const WARN_INTERVAL_MS: i64 = 10_000;
 /// The time for which a member asks if nothing seems to be lost.
 const INCARNATION_QUERY_TIMEOUT_MS: i64 = 10_000;
 /// The time for which a member that has lost its store waits for answers before it follows a
@@ -52,11 +55,18 @@ pub(super) struct LostStoreCheck {
     previous: u64,
     asked: i64,
     answers: BTreeMap<u64, LastIncarnation>,
+    /// An operator has accepted the loss of the entries that only these voters have.
+    given_up: BTreeSet<u64>,
 }
 
 impl LostStoreCheck {
     pub(crate) fn after(previous: u64) -> Self {
-        Self { previous, asked: -REQUEST_RETRY_INTERVAL_MS, answers: BTreeMap::new() }
+        Self {
+            previous,
+            asked: -REQUEST_RETRY_INTERVAL_MS,
+            answers: BTreeMap::new(),
+            given_up: BTreeSet::new(),
+        }
     }
 
     pub(crate) fn forget(&mut self, peer: u64) {
@@ -68,6 +78,10 @@ impl RaftNode {
     /// Milliseconds since the start.
     fn age(&self) -> i64 {
         self.now.since(self.opened)
+    }
+
+    pub(super) fn is_bootstrap_late(&self) -> bool {
+        self.age() >= self.options.bootstrap_wait_ms as i64
     }
 
     fn has_lost_store(&self) -> bool {
@@ -87,22 +101,63 @@ impl RaftNode {
     }
 
     /// The greatest end of a log that a voter reported. `None` while too few voters have answered.
-    /// A member that [has waited](Self::has_waited) counts only voters that are alive.
     pub(super) fn longest_log(&self) -> Option<LogEnd> {
         let mut others = self.other_voters();
-        if self.has_waited() {
-            others.retain(|id| self.heard.get(id).is_some_and(|heard| !self.is_long_ago(heard.at)));
+        if !self.has_lost_store() {
+            let LostStoreCheck { answers, given_up, .. } = &self.lost_store_check;
+            others.retain(|id| answers.contains_key(id) || !given_up.contains(id));
         }
         let answers: Vec<_> =
             others.iter().filter_map(|id| self.lost_store_check.answers.get(id)).collect();
         let longest = answers.iter().map(|answer| answer.log_end).max().unwrap_or_default();
         let is_new_group = || {
             answers.len() + 1 > others.len().div_ceil(2)
-                && self.age() >= self.options.hold_ms as i64
+                && self.is_bootstrap_late()
                 && self.log.lock().is_new()
                 && answers.iter().all(|answer| answer.is_new)
         };
         (answers.len() == others.len() || is_new_group()).then_some(longest)
+    }
+
+    /// The silent voters that keep this member from voting, each with a text for operators.
+    pub(super) fn awaited_voters(&self) -> Vec<(PeerId, String)> {
+        let is_suspect = {
+            let log = self.log.lock();
+            log.state.suspect && !log.state.store_is_lost
+        };
+        if !is_suspect || self.node.raft.leader_id != INVALID_ID {
+            return Vec::new();
+        }
+        let LostStoreCheck { answers, given_up, .. } = &self.lost_store_check;
+        let mut silent = self.other_voters();
+        silent.retain(|id| !answers.contains_key(id) && !given_up.contains(id));
+        let own = self.options.id;
+        let describe = |id| {
+            let text = format!(
+                "{own} does not vote until {id} answers, because only {id} may still have some \
+                 acknowledged messages. Start {id}. If it is lost, see `skua raft give-up --help`"
+            );
+            (id, text)
+        };
+        silent.into_iter().map(PeerId).map(describe).collect()
+    }
+
+    /// Ends the wait for a silent voter, for this run. Entries that only this voter has are then lost.
+    /// A member that waits for nobody does nothing.
+    pub fn give_up(&mut self, voter: PeerId) -> Result<(), ChangeError> {
+        if !self.other_voters().contains(&voter.0) {
+            return Err(ChangeError::Unknown(voter.0));
+        } else if self.has_lost_store() {
+            return Err(ChangeError::Invalid(format!(
+                "{} has lost its store, so it cannot vote. Run `skua raft restore` at another member",
+                self.options.id
+            )));
+        }
+        if self.awaited_voters().iter().any(|(id, _)| *id == voter) {
+            skua_coverage::warn!(%voter, "an operator has given up the messages that only this voter has");
+            self.lost_store_check.given_up.insert(voter.0);
+        }
+        Ok(())
     }
 
     /// True if this member has lost its store and must still wait for answers.
@@ -124,7 +179,12 @@ impl RaftNode {
         {
             return;
         }
-        self.lost_store_check.asked = age;
+        let last = std::mem::replace(&mut self.lost_store_check.asked, age);
+        if last / WARN_INTERVAL_MS < age / WARN_INTERVAL_MS {
+            for (_, cause) in self.awaited_voters() {
+                skua_coverage::error!(cause, "this member waits for a voter");
+            }
+        }
         for id in self.other_voters() {
             if !self.lost_store_check.answers.contains_key(&id) {
                 self.send(id, &FrameBody::AskLastIncarnation);

@@ -19,7 +19,7 @@ use crate::index::{CompactedEntry, RaftIndex};
 use crate::log::{RaftLogStorage, SharedLog};
 use crate::logger::logger;
 use crate::members::Membership;
-use crate::options::{RaftOptions, hash};
+use crate::options::{LostWrites, RaftOptions, hash};
 use crate::slot::EntryKind;
 use crate::state::{PersistentState, StateFile};
 
@@ -43,7 +43,7 @@ pub fn log_hint(disk: Arc<dyn Disk>, options: &RaftOptions) -> Result<LogHint, O
     let Some((_, state)) = StateFile::read(&disk, root)? else {
         return Ok(LogHint { confirmed: u64::MAX, ..LogHint::default() });
     };
-    let confirmed = if state.clean || state.boot == options.boot {
+    let confirmed = if options.lost_writes == LostWrites::None {
         state.committed_end
     } else {
         // After a power cut even committed bytes may be torn. Readers see nothing before the index
@@ -89,14 +89,9 @@ impl RaftNode {
         let index =
             RaftIndex::open(Arc::clone(&disk), &root, Arc::clone(&dirty), slots, state.base)?;
         let changes = ConfChangeLog::open(Arc::clone(&disk), &root)?;
-        let boot_is_same = state.boot == options.boot;
-        let was_clean = state.clean;
-        let lost_cache = !is_new && !boot_is_same && !was_clean;
 
         let previous = state.incarnation;
         state.incarnation = next_incarnation(previous, now, options.seed);
-        state.boot = options.boot;
-        state.clean = false;
         let hint = state.committed;
         let mut log = RaftLogStorage {
             store: Arc::clone(&store),
@@ -133,7 +128,7 @@ impl RaftNode {
         // group has term 1 itself.
         let base = log.index.base();
         let first_term = u64::from(base.index == 1 && base.end > 0);
-        if lost_cache && !options.sync && log.state.term > first_term {
+        if options.lost_writes == LostWrites::Acknowledged && log.state.term > first_term {
             log.state.suspect = true;
         }
         let (applied, end) = (log.applied, log.index.end_of(log.applied)?.unwrap_or(0));
@@ -190,7 +185,6 @@ impl RaftNode {
             opened: Millis(0),
             now: Millis(0),
             ticks: 0,
-            leader_heard: Millis(0),
             removed_by: None,
             diverged: false,
             failed: None,
@@ -264,7 +258,7 @@ fn first_state(
         return Err(OpenError::Broken { path: dir, cause });
     }
     let (group, id) = (options.group_hash(), options.id.0);
-    let mut state = PersistentState { group, id, boot: options.boot, ..PersistentState::default() };
+    let mut state = PersistentState { group, id, ..PersistentState::default() };
     let (min, end) = (store.min_physical_offset(), store.appended());
     if min < end {
         // The broker's log becomes the start of the group's log.

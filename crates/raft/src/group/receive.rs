@@ -239,7 +239,7 @@ impl RaftNode {
         Ok(())
     }
 
-    /// Starts the group when all other members have been heard and are new. After `hold_ms` a
+    /// Starts the group when all other members have been heard and are new. After `bootstrap_wait_ms` a
     /// majority is enough. The wait gives a member with a log the time to be heard, because the
     /// whole group must start with that log.
     pub(super) fn try_start(&mut self) -> Result<(), GroupError> {
@@ -254,7 +254,7 @@ impl RaftNode {
         let heard: Vec<_> = heard.filter(|heard| heard.peers != 0 || !heard.is_blank).collect();
         let all_new = heard.iter().all(|heard| heard.is_blank && heard.peers == own);
         let count = self.options.peers.len();
-        let is_late = !self.options.waits_for_all && self.is_long_ago(self.opened);
+        let is_late = !self.options.waits_for_all && self.is_bootstrap_late();
         let enough = heard.len() + 1 == count || (is_late && heard.len() + 1 > count / 2);
         if all_new && enough {
             self.begin(Membership::of(&self.options.peers))?;
@@ -337,7 +337,6 @@ impl RaftNode {
             return Ok(());
         }
         if matches!(kind, MsgAppend | MsgHeartbeat) && message.term >= self.node.raft.term {
-            self.leader_heard = self.now;
             if kind == MsgAppend && self.removed_by.take().is_some() {
                 skua_coverage::info!("a leader sends entries again, so this member takes part");
             }

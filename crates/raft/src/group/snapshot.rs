@@ -87,7 +87,6 @@ impl RaftNode {
         if offer.message.term < raft.term || !is_member || self.waits_for_answers() {
             return Ok(());
         }
-        self.leader_heard = self.now;
         self.removed_by = None;
         let has_it = {
             let log = self.log.lock();
@@ -179,7 +178,6 @@ impl RaftNode {
             self.error(from, what.to_owned());
             return Ok(());
         }
-        self.leader_heard = self.now;
         // The bytes in between no longer exist, and the log is useless without them.
         self.clear_log()?;
         match self.store.restart_log(PhysicalOffset(min), ended) {
@@ -209,7 +207,6 @@ impl RaftNode {
         let mut at = self.store.appended().0;
         let Some(copying) = self.copying_from(from) else { return Ok(()) };
         let (end, knows_start) = (copying.offer.end, copying.knows_start);
-        self.leader_heard = self.now;
         if chunk.at == 0 && at > 0 && at == self.store.min_physical_offset().0 && !knows_start {
             // This leader still has the log from offset 0.
             self.clear_log()?;

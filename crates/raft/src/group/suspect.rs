@@ -4,7 +4,7 @@
 //! voters (`lost_store.rs`), or as long as the leader's log was when the member asked. Every
 //! acknowledged entry that was committed is in those logs.
 //!
-//! If there is no leader for `hold_ms`, voters that are silent are not waited for any longer.
+//! A silent voter may be the only one with such an entry, so only an operator can give it up.
 
 use raft::{INVALID_ID, ProgressState, StateRole};
 use skua_protocol::Millis;
@@ -73,17 +73,6 @@ impl RaftNode {
         self.resume_voting()
     }
 
-    pub(super) fn is_long_ago(&self, time: Millis) -> bool {
-        self.now.since(time) >= self.options.hold_ms as i64
-    }
-
-    /// True if there was no leader for so long that this member goes on without the voters that are
-    /// silent. Waiting does not bring back a lost store, so only a member that still has its store
-    /// may do that.
-    pub(super) fn has_waited(&self) -> bool {
-        self.is_long_ago(self.leader_heard.max(self.opened)) && !self.log.lock().state.store_is_lost
-    }
-
     /// Whether the log has all entries that the leader had when this member asked.
     fn is_filled(&self) -> bool {
         let target = self.target.as_ref().filter(|target| target.term == self.node.raft.term);
@@ -117,13 +106,6 @@ impl RaftNode {
         let is_filled = self.is_filled();
         if !is_filled && self.longest_log().is_none_or(|longest| durable < longest) {
             return Ok(());
-        }
-        if !is_filled && self.has_waited() {
-            skua_coverage::error!(
-                "there was no leader for {} ms after a power cut; this member votes again, and \
-                 messages that were acknowledged before may be missing if only silent members have them",
-                self.options.hold_ms
-            );
         }
         if let Some(leader) = target.map(|target| target.leader)
             && self.node.raft.vote == INVALID_ID

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use skua_checker::Anomaly::{self, *};
-use skua_checker::{Event, EventKind, Impairment, Mode, Operation, ShutdownKind, Violation};
+use skua_checker::{Event, EventKind, Impairment, Mode, Operation, Violation};
 use skua_sim::plan::{BrokerTopology, ConsumeMode, Fault, SimulationPlan};
 use skua_sim::run::{RunOutcome, run};
 
@@ -59,14 +59,6 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         seed: 8949,
         anomalies: &[FailedCommand],
         matches: |it| it.says("Degraded(Archived): the log is not copied"),
-    },
-    KnownFault {
-        name: "a replica forgets the loss of its master in a restart",
-        seed: 266295645,
-        anomalies: &[SkippedMessage, OffsetConflict],
-        matches: |it| {
-            it.logged(EVER, 60_000, "to one with more records") && it.observed("without a pause")
-        },
     },
     KnownFault {
         name: "a failed write causes a pause",
@@ -154,20 +146,6 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         matches: |it| it.is_near(Operation::StaleMaster),
     },
     KnownFault {
-        name: "an evicted page causes a pause",
-        seed: 172,
-        anomalies: &[NeedlessPause],
-        matches: |it| it.has_eviction() && it.logged(EVER, 0, "the machine or its disk has failed"),
-    },
-    KnownFault {
-        name: "an unconfirmed record causes a pause in controller mode",
-        seed: 565,
-        anomalies: &[NeedlessPause],
-        matches: |it| {
-            it.plan.mode() == Mode::Controller && it.logged(EVER, 0, "to one with more records")
-        },
-    },
-    KnownFault {
         name: "replies fail after a handover",
         seed: 81,
         anomalies: &[LostReply],
@@ -189,18 +167,6 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         },
     },
     KnownFault {
-        name: "a Raft group gives up on a silent voter after a power cut",
-        seed: 1184,
-        anomalies: LOSS,
-        matches: |it| it.logged(60_000, EVER, "if only silent members have them"),
-    },
-    KnownFault {
-        name: "Raft members do not start after failures of their volumes",
-        seed: 4237,
-        anomalies: OUTAGE,
-        matches: |it| it.has_volume_failure(EVER, EVER) && it.observed("but the index ends at"),
-    },
-    KnownFault {
         name: "a drain creates a topic again that was just deleted",
         seed: 271,
         anomalies: &[LostChange],
@@ -212,16 +178,6 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         anomalies: &[LostReply],
         matches: |it| {
             it.plan.brokers == BrokerTopology::ActingPair && it.says("the broker is a slave")
-        },
-    },
-    KnownFault {
-        name: "a Raft member votes after a failure of its volume",
-        seed: 24507,
-        anomalies: LOSS,
-        matches: |it| {
-            it.plan.mode() == Mode::Raft
-                && it.has_volume_failure(60_000, 30_000)
-                && it.logged(60_000, EVER, "the other members went on without")
         },
     },
     KnownFault {
@@ -275,14 +231,6 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         },
     },
     KnownFault {
-        name: "a crash in the handover of a pair causes a pause",
-        seed: 2141,
-        anomalies: &[NeedlessPause],
-        matches: |it| {
-            it.is_near(Operation::Handover) && it.logged(70_000, 0, "this broker was a slave")
-        },
-    },
-    KnownFault {
         name: "a thread with deadlines syncs the log after damage or a failed read",
         seed: 4091,
         anomalies: &[Panic],
@@ -327,12 +275,6 @@ impl Evidence<'_> {
                 .has(60_000, EVER, |what| *what == EventKind::Operator { operation, is_done: true })
     }
 
-    fn has_volume_failure(&self, before: i64, after: i64) -> bool {
-        self.has(before, after, |what| {
-            matches!(what, EventKind::WentDown { how: ShutdownKind::VolumeFailure, .. })
-        })
-    }
-
     /// True if the test has reported this at any time.
     fn observed(&self, part: &str) -> bool {
         self.has(
@@ -351,10 +293,6 @@ impl Evidence<'_> {
     fn is_during(&self, impairment: Impairment) -> bool {
         // The answer needs a moment to reach its client.
         self.events.iter().any(|event| matches!(event.what, EventKind::Impaired { how, ms, .. } if how == impairment && (event.at..event.at + ms + 100).contains(&self.violation.at)))
-    }
-
-    fn has_eviction(&self) -> bool {
-        self.has(EVER, 0, |what| matches!(what, EventKind::CacheEvicted { .. }))
     }
 }
 

@@ -16,6 +16,7 @@ use skua_protocol::{Command, ReplicaSetId, json};
 use super::controllers::RPC_TIMEOUT_MS;
 use super::requests::ReplicaSetView;
 use super::{ElectorDependencies, ElectorState};
+use crate::last_run::Verdict;
 use crate::replica_set::id_at;
 use crate::role::Promotion;
 use crate::runtime::{Instant, Task};
@@ -26,8 +27,6 @@ const TICK_INTERVAL: Duration = Duration::from_millis(50);
 const MASTER_ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 /// How long sends wait for slaves after an election, although `minInSyncReplicas` is not reached.
 const SLAVE_CONNECT_TIMEOUT_MS: i64 = 2_000;
-/// How long a broker waits for silent replicas if it has no sign of a loss.
-const REPLICA_WAIT_TIMEOUT_MS: u64 = 5_000;
 /// The offset of a handover by a master that has lost the end of its log.
 pub(super) const LOST_LOG_END_OFFSET: i64 = i64::MAX;
 
@@ -37,20 +36,15 @@ pub(super) const LOST_LOG_END_OFFSET: i64 = i64::MAX;
 pub(super) async fn longer_log(
     shared: &ElectorState,
     (epoch, elected_at): (i32, Instant),
-    may_have_lost_power: bool,
 ) -> anyhow::Result<Option<ReplicaIdentity>> {
     let runtime = &shared.parts.runtime;
-    let ElectorDependencies { broker, store, log, .. } = &shared.parts;
+    let ElectorDependencies { broker, store, log, role, .. } = &shared.parts;
     if log.is_complete() {
         return Ok(None);
     }
     let end = store.appended().0;
-    let most_ms = broker.current_settings().broker.max_wait_for_replicas_ms.unsigned_abs();
-    let wait_ms = match epoch {
-        ..=1 => 0,
-        _ if may_have_lost_power || end == 0 => most_ms,
-        _ => most_ms.min(REPLICA_WAIT_TIMEOUT_MS),
-    };
+    let may_have_lost = role.last_run.verdict().waits_for_replicas();
+    let wait_ms = broker.current_settings().broker.max_wait_for_replicas_ms.unsigned_abs();
     let mut others = shared.others(epoch).await?;
     // A replica that has lost its store has an old id, too. Only its newest id counts.
     others.sort_by_key(|other| (other.broker_address.clone(), Reverse(other.broker_id)));
@@ -62,15 +56,23 @@ pub(super) async fn longer_log(
     };
     let best = logs.iter().flatten().filter(has_more).max_by_key(|other| other.rank);
     let best = best.and_then(|best| others.into_iter().find(|other| other.broker_id == best.id));
-    match logs.into_iter().find_map(Result::err) {
-        Some(error) if runtime.elapsed(elected_at) < Duration::from_millis(wait_ms) => {
-            Err(error.context(format!(
+    let silence = logs.into_iter().find_map(Result::err);
+    let silence = silence.filter(|_| (may_have_lost || end == 0) && epoch > 1);
+    // Without a loss, the further records of a replica were never confirmed, so no consumer has them.
+    let is_loss = may_have_lost && (best.is_some() || silence.is_some());
+    if let Some(error) = silence {
+        if runtime.elapsed(elected_at) < Duration::from_millis(wait_ms) {
+            return Err(error.context(format!(
                 "this broker is elected, but waits up to {wait_ms} ms (maxWaitForReplicasMillis) for a \
-                 replica that may have more records")))
+                 replica that may have more records")));
         }
-Some(_) => {skua_coverage::mark!("an elected broker gives up a silent replica"); Ok(best)}
-None => Ok(best),
+        skua_coverage::mark!("an elected broker gives up a silent replica");
     }
+    if is_loss {
+        let last_run = role.last_run.clone();
+        runtime.spawn_blocking(move |_| last_run.set(Verdict::MayHaveLost)).await?;
+    }
+    Ok(best)
 }
 
 /// The members of the sync-state set that keep up with this master and have space on their disks.
@@ -149,7 +151,7 @@ pub(super) async fn begin(
     let handed_over_at = role.handed_over_at.swap(u64::MAX, Ordering::SeqCst);
     let succession = if handed_over_at == end || takes_over {
         LogCompleteness::Clean
-    } else if view.is_unclean || may_lag || handed_over_at == LOST_LOG_END_OFFSET as u64 {
+    } else if view.is_unclean || may_lag {
         LogCompleteness::MayLackRecords
     } else {
         role.last_run.succession()

@@ -112,6 +112,20 @@ impl ManualElections {
         handed.map_err(|error| crate::text::with_causes(&error))
     }
 
+    /// Notes where the master's log has ended, before the master has this broker elected.
+    pub(crate) async fn expect_election(&self, offset: i64) -> Result<(), String> {
+        let shared = self.shared.upgrade().ok_or(BROKER_STOPPING_ERROR)?;
+        let ElectorDependencies { runtime, role, log, .. } = &shared.parts;
+        role.handed_over_at.store(offset as u64, std::sync::atomic::Ordering::SeqCst);
+        if offset != master::LOST_LOG_END_OFFSET {
+            return Ok(());
+        }
+        log.note_incomplete();
+        let last_run = role.last_run.clone();
+        let is_saved = runtime.spawn_blocking(move |_| last_run.note_behind()).await;
+        is_saved.unwrap_or(false).then_some(()).ok_or("it cannot write the file lastRun".to_owned())
+    }
+
     /// Fails unless the broker `id` is in the sync-state set.
     pub(crate) async fn check_in_sync(&self, id: i64) -> Result<(), String> {
         let view = self.shared.upgrade().ok_or(BROKER_STOPPING_ERROR)?.view().await;

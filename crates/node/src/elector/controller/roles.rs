@@ -162,17 +162,22 @@ impl RoleDriver {
             self.resign(id).await;
             bail!("the log has epoch {last} already, so this broker asks for a later one");
         }
-        let may_lack_entries = shared.parts.role.last_run.may_lack_records();
-        if let Some(better) = master::longer_log(&shared, self.epoch, may_lack_entries).await? {
+        if let Some(better) = master::longer_log(&shared, self.epoch).await? {
             skua_coverage::warn!(
                 better = better.broker_id,
                 "this broker leaves the role of master to one with more records"
             );
             let mut set = view.set;
-            if set.sync_state_set.insert(better.broker_id) {
+            let needs_pause = view.is_unclean || shared.parts.role.last_run.verdict().needs_pause();
+            if set.sync_state_set.insert(better.broker_id) && needs_pause {
                 // Consumers may have seen records that only this broker had, so the other one must pause.
                 let notice = Command::request(&self.take_over(master::LOST_LOG_END_OFFSET));
-                shared.client.call(&better.broker_address, notice, RPC_TIMEOUT_MS).await?;
+                let answer =
+                    shared.client.call(&better.broker_address, notice, RPC_TIMEOUT_MS).await?;
+                // A Java broker does not know the request.
+                let is_java = answer.code == ResponseCode::RequestCodeNotSupported as i32;
+                let remark = answer.remark.unwrap_or_default();
+                ensure!(answer.code == 0 || is_java, "{}: {remark}", better.broker_address);
             }
             let altered = shared.alter(id, view.epoch, set).await;
             if !altered.as_ref().is_err_and(has_no_effect) {

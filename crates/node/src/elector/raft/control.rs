@@ -91,6 +91,7 @@ impl RaftAdmin {
                     self.wait_for_vote(id()?).await?;
                 }
             }
+            "give-up" => self.handle.give_up(id()?).await?,
             "remove" => {
                 let _busy = self.busy.lock().await;
                 self.handle.change(MembershipChange::Remove(id()?)).await?;
@@ -98,7 +99,7 @@ impl RaftAdmin {
             }
             other => {
                 return Err(format!(
-                    "`{other}` is not one of status, transfer, add, add-learner, remove"
+                    "`{other}` is not one of status, transfer, add, add-learner, remove, give-up"
                 ));
             }
         }

@@ -36,6 +36,7 @@ enum RaftEvent {
     Read(u64),
     Transfer(PeerId, oneshot::Sender<Result<(), ChangeError>>),
     Change(MembershipChange, oneshot::Sender<Result<(), ChangeError>>),
+    GiveUp(PeerId, oneshot::Sender<Result<(), ChangeError>>),
     EndDoubt,
     Leave,
     Stop,
@@ -135,6 +136,11 @@ impl RaftHandle {
 
     pub(crate) async fn change(&self, change: MembershipChange) -> Result<(), String> {
         self.ask(|done| RaftEvent::Change(change, done)).await
+    }
+
+    /// See [`RaftNode::give_up`].
+    pub(crate) async fn give_up(&self, voter: PeerId) -> Result<(), String> {
+        self.ask(|done| RaftEvent::GiveUp(voter, done)).await
     }
 
     async fn ask(
@@ -332,6 +338,9 @@ impl SharedRaftState {
             }
             RaftEvent::Change(change, done) => {
                 let _ = done.send(core.group.propose_change(&change));
+            }
+            RaftEvent::GiveUp(voter, done) => {
+                let _ = done.send(core.group.give_up(voter));
             }
             RaftEvent::EndDoubt => core.group.set_may_lack_entries(false),
             RaftEvent::Leave => core.group.leave(),

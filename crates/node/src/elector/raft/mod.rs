@@ -105,9 +105,12 @@ impl RaftElector {
         let listener = runtime.network().listen(host, port).context("dLegerPeers")?;
         let address = role.broker.unregistration().broker_addr.to_string();
         let (id, syncs) = (options.id, options.sync);
-        let may_lack_entries = role.last_run.may_lack_records();
+        let may_lack_entries = role.last_run.verdict().needs_pause();
         let (member, net, changes) =
             open_member(runtime, options, store, settings, address, auth, may_lack_entries).await?;
+        // Only now do the group's files have all that follows from the last run.
+        let last_run = role.last_run.clone();
+        runtime.spawn_blocking(move |_| last_run.record()).await?;
         let handle = member.handle();
         role.broker.forward_to_master();
         let mut tasks = vec![runtime.spawn(net.clone().listen(listener, handle.clone()))];

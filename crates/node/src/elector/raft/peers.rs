@@ -71,7 +71,6 @@ pub(crate) fn for_machine(
     if options.sync || system.cores() < 4 {
         options.election_ticks = SLOW_ELECTION_TICKS;
     }
-    options.boot = system.boot_id();
     options.seed = u64::from_be_bytes(system.random()?.as_chunks().0[0]);
     system.size_group(&mut options);
     Ok(options)

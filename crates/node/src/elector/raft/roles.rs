@@ -9,6 +9,7 @@ use tokio::sync::watch;
 
 use super::member::RaftHandle;
 use super::net::PeerNetwork;
+use crate::last_run::Verdict;
 use crate::role::{Promotion, RoleChanger};
 use crate::runtime::{Runtime, Task};
 
@@ -120,7 +121,7 @@ async fn as_follower(runtime: Runtime, role: Arc<RoleChanger>, member: RaftHandl
         if status.has_caught_up && status.peers.iter().any(|it| it.id == status.id && it.votes) {
             role.note_ready();
         }
-        if role.last_run.may_lack_records() {
+        if role.last_run.verdict() != Verdict::Complete {
             // The leader's first record begins the pause, if one is needed.
             if status.whole && MasterClient::has_tables_of(broker, status.term) {
                 role.note_caught_up().await;

@@ -120,10 +120,13 @@ impl Cluster {
         }
         let mut options = RaftOptions::new("/store", "group", PeerId(id), peers);
         options.sync = self.sync;
-        options.boot = [self.nodes[&id].boots; 16];
+        if self.nodes[&id].has_lost_power {
+            use skua_raft::LostWrites::{Acknowledged, Unacknowledged};
+            options.lost_writes = if self.sync { Unacknowledged } else { Acknowledged };
+        }
         options.tick_ms = TICK_MS as u64;
         options.seed = 7;
-        options.hold_ms = 120_000;
+        options.bootstrap_wait_ms = 120_000;
         options.entry_bytes = 900;
         options.message_bytes = 2000;
         options.window = 8;

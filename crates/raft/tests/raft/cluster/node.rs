@@ -36,7 +36,7 @@ pub(crate) struct Node {
     pub disk: SimDisk,
     pub incarnation: Option<Incarnation>,
     /// The number of times that the machine was started.
-    pub boots: u8,
+    pub has_lost_power: bool,
     pub up_at: i64,
     pub is_wanted: bool,
     /// True if the member last said that it has everything that it ever acknowledged.
@@ -143,7 +143,7 @@ impl Node {
             id,
             disk,
             incarnation: None,
-            boots: 0,
+            has_lost_power: false,
             up_at: 0,
             is_wanted: true,
             is_whole: false,
@@ -179,6 +179,7 @@ impl Node {
         self.refusal = None;
         match opened {
             Ok(Ok((store, group))) => {
+                self.has_lost_power = false;
                 let role = RaftRole::Follower { leader: None };
                 self.incarnation = Some(Incarnation {
                     store,
@@ -225,7 +226,7 @@ impl Node {
         self.faults.sync_fails_in = None;
         self.faults.write_fails_in = None;
         if how == CrashKind::Power {
-            self.boots += 1;
+            self.has_lost_power = true;
         }
         self.disk.set_faults(self.faults.clone());
     }

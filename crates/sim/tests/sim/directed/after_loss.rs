@@ -119,6 +119,7 @@ fn the_pause_after_a_restore_outlives_a_restart_and_refuses_old_commits() {
         send(&broker, "lost", 5);
         broker.stop();
         broker.restore(&copy);
+        broker.write("/store/lastRun", "restored\n");
         broker.start();
         let new = send(&broker, "new", 10);
         broker.crash();
@@ -163,6 +164,44 @@ fn the_end_of_a_process_pauses_nobody_and_sends_nobody_back() {
             assert_eq!(broker.logged(PAUSE), 0);
         });
     }
+}
+
+#[test]
+fn the_copy_of_a_stopped_store_pauses_only_if_a_slave_has_more() {
+    scenario(|sim| {
+        let [master, _slave] = sim.pair("ASYNC_MASTER", "");
+        send(&master, "old", 3);
+        master.wait_followed();
+        master.stop();
+        let copy = master.files("/store");
+        for pauses in [0, 1] {
+            master.restore(&copy);
+            master.start();
+            master.wait_send(TOPIC);
+            assert_eq!(master.logged(PAUSE), pauses);
+            master.wait_followed();
+            master.stop();
+        }
+    });
+}
+
+#[test]
+fn a_group_waits_for_a_silent_voter_until_an_operator_gives_it_up() {
+    scenario(|sim| {
+        let group = sim.raft_group(3, "");
+        group.leader().wait_send(TOPIC);
+        group.members.iter().for_each(Server::cut_power);
+        let running = &group.members[..2];
+        running.iter().for_each(Server::launch);
+        sim.sleep(700_000);
+        assert!(running.iter().all(|it| !it.inside().broker.is_master()));
+        for member in running {
+            assert!(member.logged("does not vote until n2 answers") > 0);
+            member.must(request(Code::RaftControl, "action=give-up id=2"));
+        }
+        group.leader().wait_send(TOPIC);
+        assert!(group.leader().logged(PAUSE) > 0);
+    });
 }
 
 #[test]
@@ -216,6 +255,7 @@ fn a_slave_does_not_bring_back_the_offset_of_a_lost_message() {
             send(&master, "lost", 10);
             master.stop();
             master.restore(&copy);
+            master.write("/store/lastRun", "restored\n");
             slave.start();
             slave.commit("readers", TOPIC, 15);
             if is_late {
