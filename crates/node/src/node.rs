@@ -551,6 +551,9 @@ fn timed_work(
             return None;
         }
         let next = broker.run_due(work, runtime.now());
+        if work == ScheduledTaskKind::Tables && broker.is_paused() {
+            outbound.registrations.paused.notify_one();
+        }
         let until = |at: Millis| Duration::from_millis(at.since(runtime.now()).max(0) as u64);
         Some(next.map_or(SLEEP_MAX, until).min(SLEEP_MAX))
     })

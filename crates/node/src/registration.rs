@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use skua_broker::{Broker, RecentDeletions, Registration};
 use skua_protocol::json;
 use skua_protocol::request::{
@@ -30,7 +31,7 @@ const RPC_TIMEOUT_MS: u64 = 3_000;
 const REGISTRATION_TIMEOUT: Duration = Duration::from_millis(RPC_TIMEOUT_MS + 500);
 /// The pause after a failed registration. It doubles each time, up to the period.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
-/// The pause between two probes of a name server that has missed a registration.
+/// The pause between two probes of a name server.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// The time limit of a probe.
 const PROBE_TIMEOUT_MS: u64 = 2_000;
@@ -48,6 +49,8 @@ pub(crate) struct RegistrationRequests {
     asked: AtomicU64,
     /// Notified by each request.
     changed: Notify,
+    /// Notified while the broker pauses after a possible loss.
+    pub paused: Notify,
     /// The number of requests that are finished: every name server has answered or failed.
     done: watch::Sender<u64>,
 }
@@ -206,9 +209,10 @@ impl Registrar {
         let period_ms = keys.register_name_server_period.clamp(10_000, 60_000).unsigned_abs();
         let period = Duration::from_millis(period_ms.into());
         let rounds = rounds(parts.clone(), links, period, keys.force_register);
+        let pauses = count_pauses(parts.clone(), reached.clone());
         let task = parts.runtime.spawn(async move {
             if serves.wait_for(|serves| *serves).await.is_ok() {
-                rounds.await;
+                tokio::join!(biased; rounds, pauses);
             }
         });
         Self { reached, parts, task }
@@ -237,6 +241,29 @@ impl Registrar {
             }
         }))
         .await;
+    }
+}
+
+/// Tells a pausing broker in which periods clients could find it and reach it.
+async fn count_pauses(parts: RegistrarDependencies, reached: Arc<RegistrationStatus>) {
+    let RegistrarDependencies { runtime, broker, requests, .. } = &parts;
+    loop {
+        while !broker.is_paused() {
+            requests.paused.notified().await;
+        }
+        let (began, servers) = (runtime.instant(), reached.servers.load_full());
+        let mut probes = FuturesUnordered::new();
+        for server in servers.iter().filter(|it| it.registered.load(Ordering::Relaxed)) {
+            probes.push(probe(&server.addr, &parts));
+        }
+        let mut answers = false;
+        while !answers && let Some(answer) = probes.next().await {
+            answers = answer;
+        }
+        runtime.sleep_until(began + PROBE_INTERVAL).await;
+        // A process that was frozen has served nobody meanwhile.
+        let ms = (runtime.elapsed(began).as_millis() as u64).min(PROBE_TIMEOUT_MS);
+        broker.count_pause(ms, answers || !reached.is_configured, runtime.now());
     }
 }
 

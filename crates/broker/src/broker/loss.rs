@@ -15,6 +15,20 @@ use crate::tables::{METADATA_QUEUE_ID, MetadataTables, records_in};
 const OFFSETS_CORRECTED_TEXT: &str =
     "saved offsets after the end of their queue were set to that end";
 
+impl super::Broker {
+    /// Whether the pause after a possible loss holds messages back.
+    pub fn is_paused(&self) -> bool {
+        self.tables.pause.log_end().is_some()
+    }
+
+    /// Reports that `ms` of a pause have passed, and whether a name server that knows this broker has
+    /// answered in them.
+    pub fn count_pause(&self, ms: u64, is_registered: bool, now: Millis) {
+        self.tables.pause.count(ms, is_registered);
+        self.clock.wake_at(crate::ScheduledTaskKind::Tables, now);
+    }
+}
+
 /// Decides how far consumers may pull, and corrects saved offsets.
 pub(crate) struct ConsumerOffsetGuard<'a> {
     pub(super) store: &'a Store,

@@ -21,7 +21,7 @@ use skua_store::{AppendError, Epoch, LeadershipLost, ReadLimits, ReadStatus, Sto
 
 use super::queues::TopicQueues;
 use super::scheduler::{LINGER_MS, MetadataScheduler};
-use crate::clock::{BrokerClock, earlier};
+use crate::clock::BrokerClock;
 use crate::consumer_offsets::LocalCommit;
 use crate::delay::DelayLevels;
 use crate::files::{LoadError, SaveError};
@@ -35,7 +35,6 @@ use crate::table_change::{
     MetadataRecord, MetadataRecordHeader, MetadataSnapshot, ReplicatedTable,
 };
 use crate::tables::log::{CommitStep, Lengths, MetadataLogState, MetadataSource, PartialSnapshot};
-use crate::tables::pause::PauseTimerOwner;
 use crate::tables::{METADATA_QUEUE_ID, MetadataTables, records_in};
 use crate::transaction::TransactionError;
 
@@ -314,13 +313,15 @@ impl MetadataLog<'_> {
         now: Millis,
     ) -> Option<Millis> {
         let monotonic = self.clock.monotonic(now);
-        let counter = match self.role.get() {
-            Role::Master => PauseTimerOwner::Master,
-            Role::Slave(_) if !sees_master || self.follows_java() => PauseTimerOwner::Slave,
-            Role::Slave(_) | Role::Neither(_) => PauseTimerOwner::Nobody,
-        };
-        let pause_ends = self.tables.pause.run_due(counter, pause_ms, monotonic);
-        if counter == PauseTimerOwner::Master {
+        let (role, pause) = (self.role.get(), &self.tables.pause);
+        match role {
+            Role::Slave(_) if sees_master && !self.follows_java() => pause.leave_to_master(),
+            Role::Master | Role::Slave(_) => {
+                pause.end_if_due(role == Role::Master, pause_ms.unsigned_abs())
+            }
+            Role::Neither(_) => {}
+        }
+        if role == Role::Master {
             // At once, because a pause that began again would send consumers back.
             if self.tables.pause.has_changes() {
                 self.log_tables(now);
@@ -332,9 +333,7 @@ impl MetadataLog<'_> {
         } else if sees_master {
             self.drop_own_entries(monotonic);
         }
-        let next =
-            self.clock.log_tables.run_due(LINGER_MS, now, || self.write_or_follow_tables(now));
-        earlier(next, pause_ends.map(|at| now.plus(at.since(monotonic))))
+        self.clock.log_tables.run_due(LINGER_MS, now, || self.write_or_follow_tables(now))
     }
 
     fn follows_java(&self) -> bool {

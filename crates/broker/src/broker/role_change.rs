@@ -113,6 +113,7 @@ impl Broker {
     pub(super) fn log_last_progress(&self, now: Millis) {
         self.store.set_timer_delivers(false);
         self.delay.count_confirmed(&self.store, now);
+        self.tables.pause.save_elapsed();
         self.tables.progress.sample(&self.delay, &self.store);
         self.metadata_log().log_tables(now);
     }
@@ -213,7 +214,7 @@ impl Broker {
         }
         let pauses = may_lack_records && self.settings().broker.pause_after_loss_ms > 0;
         self.tables.pause.lead(pauses.then_some(end));
-        if let Some(log_end) = self.tables.pause.log_end() {
+        if let Some(log_end) = self.tables.pause.log_end().filter(|_| pauses) {
             skua_coverage::warn!(
                 log_end = log_end.0,
                 pauseAfterLossMillis = self.settings().broker.pause_after_loss_ms,

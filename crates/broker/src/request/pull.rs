@@ -449,6 +449,7 @@ fn without_held(broker: &Broker, pull: &PullRequest, mut read: ReadResult) -> Op
         return Some(read);
     }
     if pull.from >= end {
+        broker.tables.pause.note_pull();
         return None;
     }
     let (mut len, mut count) = (0, 0);

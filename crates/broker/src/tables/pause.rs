@@ -4,39 +4,48 @@
 //! them. For `pauseAfterLossMillis`, no broker gives a queue offset of a new message to a consumer
 //! that pulls. So each such offset that a consumer brings in this time is certainly old.
 //!
-//! The master ends the pause with another record. So replicas and later masters know of the pause
-//! without comparing clocks.
+//! Only the time counts in which consumers can reach the broker. A master that hands over or stops logs
+//! that time, and it ends the pause with another record. So no two brokers compare their clocks.
 
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use skua_protocol::PhysicalOffset;
 use skua_protocol::body::DataVersion;
 use skua_protocol::sync::lock;
-use skua_protocol::{Millis, PhysicalOffset};
 
 use crate::table_change::{DirtyKeys, MetadataRecord, ReplicatedTable};
 
-/// The name of the only entry. Its value is the end of the log after the loss.
+/// The entry with the end of the log after the loss.
 const LOG_END_KEY: &str = "logEnd";
+/// The milliseconds of the pause that are over. This goes only with the other entry.
+const ELAPSED_KEY: &str = "elapsedMillis";
 const NO_PAUSE: u64 = u64::MAX;
 
 pub(crate) struct ConsumePause {
     /// A copy of the entry for pulls, or [`NO_PAUSE`].
     log_end: AtomicU64,
+    /// A consumer has asked for held messages since time was last counted.
+    was_pulled: AtomicBool,
     state: Mutex<PauseState>,
 }
 
 #[derive(Default)]
 struct PauseState {
     entry: Option<u64>,
-    /// Since when this broker counts the time of the pause, on the monotonic clock.
-    counted_since: Option<Millis>,
+    /// The elapsed time that the log has, and the time that this broker has counted since.
+    logged_ms: u64,
+    counted_ms: u64,
     journal: DirtyKeys,
 }
 
 impl Default for ConsumePause {
     fn default() -> Self {
-        Self { log_end: AtomicU64::new(NO_PAUSE), state: Mutex::default() }
+        Self {
+            log_end: AtomicU64::new(NO_PAUSE),
+            was_pulled: false.into(),
+            state: Mutex::default(),
+        }
     }
 }
 
@@ -47,57 +56,64 @@ impl ConsumePause {
         Some(self.log_end.load(Ordering::SeqCst)).filter(|end| *end != NO_PAUSE).map(PhysicalOffset)
     }
 
-    /// This broker becomes master. `loss` is the end of its log if that may lack records. A pause
-    /// that has not ended gets its whole time again.
+    /// This broker becomes master. `loss` is the end of its log if that may lack records. The
+    /// pause then gets its whole time.
     pub(crate) fn lead(&self, loss: Option<PhysicalOffset>) {
         let mut state = lock(&self.state);
         let entry = loss.into_iter().chain(self.log_end()).min().map(|end| end.0);
-        if entry != state.entry {
+        if loss.is_some() {
+            state.logged_ms = 0;
+        }
+        if entry != state.entry || loss.is_some() {
             state.journal.note(LOG_END_KEY);
         }
         self.set(&mut state, entry);
     }
 
     fn set(&self, state: &mut PauseState, entry: Option<u64>) {
-        (state.entry, state.counted_since) = (entry, None);
+        (state.entry, state.counted_ms) = (entry, 0);
         self.log_end.store(entry.unwrap_or(NO_PAUSE), Ordering::SeqCst);
     }
 
-    /// Ends the pause when it has been counted for `pause_ms`. A slave counts only while it has no
-    /// master that could end the pause. Returns when to call this again. Both times are monotonic.
-    pub(crate) fn run_due(
-        &self,
-        counter: PauseTimerOwner,
-        pause_ms: i64,
-        now: Millis,
-    ) -> Option<Millis> {
-        self.log_end()?;
-        let mut state = lock(&self.state);
-        if counter == PauseTimerOwner::Nobody {
-            state.counted_since = None;
-            return None;
+    /// Shows that consumers reach this broker, also while no name server answers.
+    pub(crate) fn note_pull(&self) {
+        self.was_pulled.store(true, Ordering::Relaxed);
+    }
+
+    /// Counts the last `ms`, if a name server has answered or a consumer has pulled in that time.
+    pub(crate) fn count(&self, ms: u64, is_registered: bool) {
+        if self.was_pulled.swap(false, Ordering::Relaxed) || is_registered {
+            lock(&self.state).counted_ms += ms;
         }
-        let ends = state.counted_since.get_or_insert(now).plus(pause_ms);
-        if now < ends {
-            return Some(ends);
+    }
+
+    /// Notes the elapsed time for the log, so that the next master goes on from there.
+    pub(crate) fn save_elapsed(&self) {
+        let mut state = lock(&self.state);
+        if state.entry.is_some() && state.counted_ms > 0 {
+            state.logged_ms = state.logged_ms.saturating_add(std::mem::take(&mut state.counted_ms));
+            state.journal.note(LOG_END_KEY);
+        }
+    }
+
+    /// Ends a pause that has lasted for `pause_ms`. A slave ends it only for itself.
+    pub(crate) fn end_if_due(&self, is_master: bool, pause_ms: u64) {
+        let mut state = lock(&self.state);
+        if self.log_end().is_none() || state.logged_ms.saturating_add(state.counted_ms) < pause_ms {
+            return;
         }
         tracing::info!("the pause after a possible loss is over, so consumers get new messages");
         self.log_end.store(NO_PAUSE, Ordering::SeqCst);
-        if counter == PauseTimerOwner::Master {
+        if is_master {
             state.entry = None;
             state.journal.note(LOG_END_KEY);
         }
-        None
     }
-}
 
-/// Who counts the time of a pause at this broker.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PauseTimerOwner {
-    Master,
-    /// A slave that will get no record from a Skua master.
-    Slave,
-    Nobody,
+    /// Forgets the time that this slave has counted, because its master ends the pause.
+    pub(crate) fn leave_to_master(&self) {
+        lock(&self.state).counted_ms = 0;
+    }
 }
 
 impl ReplicatedTable for ConsumePause {
@@ -118,18 +134,24 @@ impl ReplicatedTable for ConsumePause {
     }
 
     fn take_changes(&self, change: &mut MetadataRecord) {
-        let PauseState { entry, journal, .. } = &mut *lock(&self.state);
+        let PauseState { entry, journal, logged_ms, .. } = &mut *lock(&self.state);
         change.pause = journal.take(DataVersion::default(), 1, |_| *entry);
+        if let Some(pause) = change.pause.as_mut().filter(|_| entry.is_some()) {
+            pause.entries.insert(ELAPSED_KEY.to_owned(), Some(*logged_ms));
+        }
     }
 
     fn put_back(&self, change: &mut MetadataRecord) {
-        lock(&self.state).journal.put_back(change.pause.take());
+        if change.pause.take().is_some() {
+            self.note_entry(LOG_END_KEY);
+        }
     }
 
     fn apply_logged(&self, change: &mut MetadataRecord) {
         let Some(logged) = change.pause.take() else { return };
         let mut state = lock(&self.state);
         state.journal.replaced_by(&logged);
+        state.logged_ms = logged.entries.get(ELAPSED_KEY).copied().flatten().unwrap_or(0);
         let entry = logged.entries.get(LOG_END_KEY).copied().flatten();
         if entry != state.entry {
             self.set(&mut state, entry);

@@ -181,17 +181,6 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         },
     },
     KnownFault {
-        name: "the pause ends while a consumer cannot reach the broker",
-        seed: 308440,
-        anomalies: &[SkippedMessage],
-        matches: |it| {
-            it.plan.faults.contains(&Fault::Isolated)
-                && it.plan.brokers != BrokerTopology::Proxied
-                && it.has_network_fault(120_000, 35_000)
-                && it.has(120_000, 0, |what| matches!(what, EventKind::PauseBegins { .. }))
-        },
-    },
-    KnownFault {
         name: "a master is elected before the lease of the old one has ended",
         seed: 585,
         anomalies: &[TwoMasters],

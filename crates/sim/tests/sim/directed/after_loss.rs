@@ -205,6 +205,49 @@ fn a_group_waits_for_a_silent_voter_until_an_operator_gives_it_up() {
 }
 
 #[test]
+fn the_pause_counts_only_while_consumers_can_come() {
+    for has_consumer in [false, true] {
+        scenario(|sim| {
+            let broker = sim.broker("");
+            send(&broker, "old", 3);
+            broker.cut_power();
+            broker.start();
+            send(&broker, "new", 1);
+            sim.cut(&broker, &sim.first_name_server());
+            sim.sleep(100_000);
+            if !has_consumer {
+                sim.heal_network();
+                sim.sleep(30_000);
+            }
+            assert!(broker.inside().broker.is_paused());
+            let mut offset = 0;
+            sim.within(40_000, "the end of the pause", || {
+                if has_consumer {
+                    offset = (offset + 1) % 4;
+                    broker.call(pull(TOPIC, 0, offset));
+                }
+                !broker.inside().broker.is_paused()
+            });
+        });
+    }
+}
+
+#[test]
+fn a_handover_does_not_begin_the_pause_again() {
+    scenario(|sim| {
+        let [master, slave] = sim.pair("ASYNC_MASTER", "");
+        send(&master, "old", 3);
+        master.cut_power();
+        master.start();
+        master.wait_followed();
+        sim.sleep(20_000);
+        master.switch_to(&slave);
+        assert!(slave.inside().broker.is_paused());
+        sim.within(17_000, "the end of the pause", || !slave.inside().broker.is_paused());
+    });
+}
+
+#[test]
 fn a_handover_pauses_nobody() {
     scenario(|sim| {
         let [master, slave] = sim.pair("ASYNC_MASTER", "");
