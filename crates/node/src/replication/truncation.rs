@@ -11,7 +11,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use skua_broker::{SearchStep, TruncationSearch, walk_log};
 use skua_config::SlaveRefill;
 use skua_ha::{
     DivergenceProbe, DivergenceSearch, LogRange, ProbeAction, ProbeResult, SlaveLinkOptions,
@@ -23,6 +22,7 @@ use skua_store::{Disk, Store, aside_name};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::ReplicationState;
+use super::divergence::{SearchStep, TruncationSearch, walk_log};
 use super::link::{DisconnectReason, connect, tail};
 use crate::refill;
 

@@ -10,13 +10,13 @@ const NO_COMMON_RECORD_ERROR: &str = "the logs have no record in common";
 const READ_CHUNK_BYTES: usize = 1 << 20;
 
 /// A slave's search for the first record that its master does not have.
-pub struct TruncationSearch {
+pub(super) struct TruncationSearch {
     divergence: DivergenceSearch,
     end: u64,
 }
 
 /// The next step of a search.
-pub enum SearchStep {
+pub(super) enum SearchStep {
     /// Ask the master again, with a [`DivergenceProbe`](skua_ha::DivergenceProbe).
     Ask(TruncationSearch),
     /// Truncate the slave's log to `at`. It ends at `end` now.
@@ -29,7 +29,7 @@ pub enum SearchStep {
 
 impl TruncationSearch {
     /// `master` is the range of the master's log. Reads the disk.
-    pub fn begin(store: &Store, master: LogRange) -> Result<SearchStep, ReadError> {
+    pub(super) fn begin(store: &Store, master: LogRange) -> Result<SearchStep, ReadError> {
         let min = store.min_physical_offset().0.max(master.min);
         let own = LogRange { min, end: store.appended().0 };
         let record_starts = starts(store, own.min, own.end.min(master.end))?;
@@ -40,12 +40,12 @@ impl TruncationSearch {
     }
 
     /// The offsets to ask the master about.
-    pub fn divergence(&self) -> DivergenceSearch {
+    pub(super) fn divergence(&self) -> DivergenceSearch {
         self.divergence.clone()
     }
 
     /// Continues with the master's answer.
-    pub fn answered(mut self, answer: ProbeResult) -> SearchStep {
+    pub(super) fn answered(mut self, answer: ProbeResult) -> SearchStep {
         match answer {
             ProbeResult::Found(Divergence::Nowhere) => SearchStep::Nothing,
             ProbeResult::Found(Divergence::At(at)) => SearchStep::Truncate { at, end: self.end },
@@ -63,7 +63,7 @@ type RecordVisitor<'a, E> = dyn FnMut(u64, &[u8]) -> Result<(), E> + 'a;
 
 /// Calls `each` for every record from `from` to `until`. The filler at the end of a file has 8
 /// bytes.
-pub fn walk_log<E: From<ReadError>>(
+pub(super) fn walk_log<E: From<ReadError>>(
     store: &Store,
     from: u64,
     until: u64,
