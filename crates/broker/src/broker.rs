@@ -58,7 +58,7 @@ use crate::outage::OutageState;
 use crate::pop::PopState;
 use crate::registration::RegisterBodyCache;
 use crate::replica_set::ReplicaSetOptions;
-use crate::role::{Role, RoleState, role_at_start};
+use crate::role::{RoleState, role_at_start};
 use crate::runtime::BrokerRuntime;
 use crate::settings::LiveSettings;
 use crate::sql92::bloom::BloomFilter;
@@ -124,7 +124,8 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// Reads the tables of `config/`, and creates the broker.
+    /// Reads the tables of `config/`, and creates the broker. Only [`lead`](Self::lead) makes it
+    /// a master.
     pub fn new(options: BrokerOptions, now: Millis) -> Result<Arc<Self>, OpenError> {
         let BrokerOptions {
             settings,
@@ -135,8 +136,6 @@ impl Broker {
             broker_addr,
             replica_set,
             takes_files,
-            founds_group,
-            succession,
             replicas,
             ha_address,
             process_id,
@@ -162,10 +161,8 @@ impl Broker {
             tables.load_large_files()?;
             tables.take_files(&store);
         }
-        let role = role_at_start(&settings, &store);
-        if role != Role::Master {
-            tables.offsets.keep_local_commits();
-        }
+        let role = role_at_start(&settings, replica_set.has_elections);
+        tables.offsets.keep_local_commits();
 
         let bloom = BloomFilter::new(
             broker.max_error_rate_of_bloom_filter,
@@ -283,21 +280,7 @@ impl Broker {
             };
             broker.store.calculate_bit_maps(Box::new(bits));
         }
-        if founds_group && !is_from_log {
-            // The other members copy only the log, and each of them may be the first leader.
-            broker.store.open_appends();
-            broker.take_over_state(None, succession, now)?;
-            let logged = broker.metadata_log().log_for_answer(false);
-            logged.map_err(|cause| OpenError::TablesNotLogged(cause.to_string()))?;
-            broker.store.close_appends();
-            broker.metadata_log().stop_leading_tables();
-            broker.tables.offsets.keep_local_commits();
-        } else if broker.is_master() {
-            broker.take_over_state(None, succession, now)?;
-            broker.durability().update_high_watermark();
-        } else {
-            broker.pops().begin_recovery(false);
-        }
+        broker.pops().begin_recovery(false);
         Ok(Arc::new(broker))
     }
 

@@ -12,7 +12,7 @@ use skua_config::FORMAT_VERSION_MAX;
 use skua_config::{BrokerRole, Settings};
 use skua_protocol::names::MASTER_ID;
 use skua_protocol::sync::{WakerKey, Wakers, lock};
-use skua_store::{DiskError, Store};
+use skua_store::DiskError;
 
 use crate::files::SaveError;
 
@@ -157,7 +157,7 @@ impl RoleState {
             epoch: 0,
             master: MasterAddresses::default(),
             takeover: None,
-            holds_epoch: role == Role::Master,
+            holds_epoch: false,
             is_incomplete: role == Role::Neither(MASTER_ID),
             forwards_to_master: false,
         };
@@ -354,18 +354,12 @@ impl MasterTerm {
     }
 }
 
-/// The role at the start, by the configuration. A master whose store takes copies
-/// ([`Store::become_replica`]) lacks a part of its log. It accepts no
-/// requests until [`Broker::lead`].
-pub(crate) fn role_at_start(settings: &Settings, store: &Store) -> Role {
+/// The role of a broker that has just opened. It is never that of a master.
+pub(crate) fn role_at_start(settings: &Settings, has_elections: bool) -> Role {
     match settings.store.broker_role {
-        // Only an election opens this store for appends.
-        _ if !store.takes_appends() => Role::Neither(settings.broker.broker_id),
+        _ if has_elections => Role::Neither(settings.broker.broker_id),
         BrokerRole::Slave => Role::Slave(settings.broker.broker_id),
-        BrokerRole::AsyncMaster | BrokerRole::SyncMaster if store.is_copy() => {
-            Role::Neither(MASTER_ID)
-        }
-        BrokerRole::AsyncMaster | BrokerRole::SyncMaster => Role::Master,
+        BrokerRole::AsyncMaster | BrokerRole::SyncMaster => Role::Neither(MASTER_ID),
     }
 }
 

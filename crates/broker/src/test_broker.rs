@@ -262,8 +262,6 @@ impl TestBroker {
             BrokerOptions {
                 replica_set: crate::ReplicaSetOptions::of(&settings),
                 takes_files: false,
-                founds_group: false,
-                succession: crate::LogCompleteness::Clean,
                 settings: Arc::new(settings),
                 store: store.clone(),
                 tiered: None,
@@ -278,6 +276,11 @@ impl TestBroker {
             now,
         )
         .expect("the tables are readable");
+        if !broker.replica_set.has_elections && !store.is_copy() {
+            drop(broker.lead(None, crate::LogCompleteness::Clean, now).expect("the disk works"));
+            let next_run = broker.clock.next_runs.iter().filter_map(|alarm| alarm.at()).min();
+            asked.wake.store(next_run.map_or(i64::MAX, |at| at.0), Ordering::SeqCst);
+        }
         assert!(arrivals.set(broker.clone()).is_ok());
         broker.follow_store();
         Self { broker, store, disk, peer: TestPeer::new(1), asked, now, conf: conf.to_owned() }

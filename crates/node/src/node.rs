@@ -33,7 +33,7 @@ use crate::repair_peers::RepairPeers;
 use crate::replica_set::ReplicaSet;
 use crate::replication::from_slaves::SlaveDiscovery;
 use crate::replication::{EpochLog, MasterStart, Replication};
-use crate::role::RoleChanger;
+use crate::role::{Promotion, RoleChanger};
 use crate::routes::RouteCache;
 use crate::runtime::{RpcOptions, Runtime, Task, Thread};
 use crate::switch::{self, MasterSwitch};
@@ -209,10 +209,6 @@ impl BrokerNode {
             runtime: outbound.clone(),
             replica_set: rules,
             takes_files,
-            founds_group: group.is_some()
-                && may_be_javas
-                && store.min_physical_offset() < store.appended(),
-            succession: last_run.succession(),
             replicas: replicas.clone(),
             address: store_host,
             broker_addr: address.clone(),
@@ -221,6 +217,29 @@ impl BrokerNode {
             salt: runtime.now().0 as u32,
         };
         let broker = Broker::new(options, runtime.now())?;
+        let has_records = store.min_physical_offset() < store.appended();
+        if group.is_some() && may_be_javas && has_records && !broker.has_tables_from_log() {
+            // This log founds the group. The other members copy only the log, and each of them may be
+            // the first leader.
+            store.open_appends();
+            broker.log_tables_of_files(last_run.succession(), runtime.now())?;
+            store.close_appends();
+        }
+        let role = RoleChanger::new(
+            runtime.clone(),
+            broker.clone(),
+            store.clone(),
+            &settings,
+            replica_set.clone(),
+            last_run,
+            tiered.clone(),
+        );
+        let _ = outbound.role.set(Arc::downgrade(&role));
+        if !is_slave && !rules.has_elections && lacks.is_none() {
+            let succession = role.last_run.succession();
+            let promotion = Promotion { epoch: None, succession, slaves_come_ms: None };
+            drop(role.promote(promotion, || Ok(())).await?);
+        }
         if was_used && !takes_files {
             store.sign()?;
         }
@@ -232,25 +251,6 @@ impl BrokerNode {
             broker.forward_to_master();
         }
         broker.follow_store();
-        let role = RoleChanger::new(
-            runtime.clone(),
-            broker.clone(),
-            store.clone(),
-            &settings,
-            replica_set.clone(),
-            last_run,
-            tiered.clone(),
-        );
-        let _ = outbound.role.set(Arc::downgrade(&role));
-        if let Some(set) = replica_set.clone().filter(|_| broker.is_master()) {
-            // A master that lacks nothing serves without a promotion.
-            let role = role.clone();
-            let begin = move |_: &Runtime| {
-                set.ensure_id();
-                role.mark_log_complete();
-            };
-            runtime.spawn_blocking(begin).await?;
-        }
 
         let raft = match group {
             Some(group) => {

@@ -37,8 +37,9 @@ pub(crate) const BROKER_STOPPING_ERROR: &str = "the broker is stopping";
 /// How a broker becomes master.
 #[derive(Clone, Copy)]
 pub(crate) struct Promotion {
-    /// The Raft term or the controller's epoch; 0 if an operator decides.
-    pub epoch: i64,
+    /// The Raft term or the controller's epoch; 0 if an operator decides. `None` for a master that goes
+    /// on after its own restart, with the log as recovery has left it.
+    pub epoch: Option<i64>,
     pub succession: LogCompleteness,
     /// For this many milliseconds, sends wait for slaves that are about to connect.
     pub slaves_come_ms: Option<i64>,
@@ -114,7 +115,7 @@ impl RoleChanger {
     ) -> Arc<Self> {
         broker.set_master(None, |master| master.ha.clone_from(&settings.store.ha_master_address));
         Arc::new(Self {
-            has_been_ready: AtomicBool::new(broker.is_master()),
+            has_been_ready: AtomicBool::new(false),
             led_until: Mutex::default(),
             runtime,
             broker,
@@ -164,19 +165,23 @@ impl RoleChanger {
     ) -> anyhow::Result<BoxFuture<()>> {
         assert!(self.led_epoch().is_none(), "a master is demoted before it leads another epoch");
         self.stop_following().await;
-        if let Some(tiered) = &self.tiered {
+        let is_restart = promotion.epoch.is_none();
+        // The start has checked the object store already.
+        if let Some(tiered) = self.tiered.as_ref().filter(|_| !is_restart) {
             tiered.check_promotion()?;
         }
         let own = self.clone();
         let lead = move |runtime: &Runtime| {
             let Self { broker, store, .. } = &*own;
-            // With `SYNC_FLUSH`, only records on the disk are dispatched.
-            store.flush_now()?;
+            if !is_restart {
+                // With `SYNC_FLUSH`, only records on the disk are dispatched.
+                store.flush_now()?;
+            }
             if let Some(set) = &own.replica_set {
                 set.ensure_id();
             }
             prepare()?;
-            while store.dispatch() > 0 {}
+            while !is_restart && store.dispatch() > 0 {}
             if let Some(ms) = promotion.slaves_come_ms {
                 broker.await_slaves(runtime.monotonic().plus(ms));
             }
@@ -195,7 +200,7 @@ impl RoleChanger {
     }
 
     /// Notes that the log of this master needs no further pause. Waits for the disk.
-    pub(crate) fn mark_log_complete(&self) {
+    fn mark_log_complete(&self) {
         if self.last_run.verdict() != Verdict::Complete && self.store.flush_now().is_ok() {
             self.last_run.set(Verdict::Complete);
         }

@@ -330,7 +330,7 @@ impl PairSwitchSteps<'_> {
         id: i64,
     ) -> Result<BoxFuture<()>, String> {
         let promotion = Promotion {
-            epoch: 0,
+            epoch: Some(0),
             succession: LogCompleteness::Clean,
             slaves_come_ms: Some(SLAVE_CONNECT_TIMEOUT_MS),
         };

@@ -13,7 +13,7 @@ use crate::delay::DelayLevelError;
 use crate::files::{ConfigFile, ConfigStorage, LoadError, SaveError};
 use crate::pop::modes;
 use crate::replica_set::ReplicaSetOptions;
-use crate::role::{LogCompleteness, PromotionError};
+use crate::role::PromotionError;
 use crate::runtime::BrokerRuntime;
 use crate::sql92::bloom::BloomError;
 use crate::sql92::consumer_filters;
@@ -35,10 +35,6 @@ pub struct BrokerOptions {
     /// The files in `config/` count, and not the tables in the log, because another server or an
     /// operator has changed them.
     pub takes_files: bool,
-    /// The log of this broker is about to become the start of a new Raft group.
-    pub founds_group: bool,
-    /// For a broker that is master from its start.
-    pub succession: LogCompleteness,
     /// The slaves of this broker.
     pub replicas: Arc<Replicas>,
     /// The address for slaves: `brokerIP2:haListenPort`.

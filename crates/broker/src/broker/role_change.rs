@@ -12,8 +12,8 @@ use skua_protocol::service::BoxFuture;
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset};
 
-use super::Broker;
 use super::deletion::PendingDeletions;
+use super::{Broker, OpenError};
 use crate::clock::BrokerClock;
 use crate::error::SettingsError;
 use crate::role::{
@@ -21,6 +21,7 @@ use crate::role::{
     TakeoverPhase,
 };
 use crate::runtime::ScheduledTaskKind;
+use crate::tables::log::MetadataSource;
 
 impl Broker {
     pub fn role(&self) -> Role {
@@ -148,10 +149,10 @@ impl Broker {
     /// topics, so that name servers ignore older masters. Reads the disk.
     ///
     /// The registration at the name servers begins before this returns. The future ends when it is
-    /// done.
+    /// done. Without an `epoch`, a master goes on after its own restart, and registers later.
     pub fn lead(
         &self,
-        epoch: i64,
+        epoch: impl Into<Option<i64>>,
         succession: LogCompleteness,
         now: Millis,
     ) -> Result<BoxFuture<()>, PromotionError> {
@@ -161,6 +162,11 @@ impl Broker {
         }
         // Timed work may still run since this broker was master before.
         let _held = hold_masters_work(&self.clock, &self.deletions);
+        let Some(epoch) = epoch.into() else {
+            self.take_over_state(None, succession, now)?;
+            self.start_accepting(0, now);
+            return Ok(Box::pin(std::future::ready(())));
+        };
         let (appended, dispatched) = (self.store.appended().0, self.store.dispatched().0);
         if dispatched < appended {
             return Err(PromotionError::Behind { appended, dispatched });
@@ -172,9 +178,28 @@ impl Broker {
         Ok(told)
     }
 
-    /// Takes the tables and the unfinished work from the log, and opens the log. `epoch` is `None` for a
-    /// broker that is master from its start.
-    pub(super) fn take_over_state(
+    /// Whether the tables are from the log, and not from the files in `config/`.
+    pub fn has_tables_from_log(&self) -> bool {
+        lock(&self.tables.log).source == MetadataSource::Log
+    }
+
+    /// Writes the tables of the files to the open log, without becoming master.
+    pub fn log_tables_of_files(
+        &self,
+        succession: LogCompleteness,
+        now: Millis,
+    ) -> Result<(), OpenError> {
+        self.take_over_state(None, succession, now)?;
+        let logged = self.metadata_log().log_for_answer(false);
+        logged.map_err(|cause| OpenError::TablesNotLogged(cause.to_string()))?;
+        self.metadata_log().stop_leading_tables();
+        self.tables.offsets.keep_local_commits();
+        Ok(())
+    }
+
+    /// Takes the tables and the unfinished work from the log, and opens the log. `epoch` is `None` if
+    /// this broker succeeds no other master.
+    fn take_over_state(
         &self,
         epoch: Option<i64>,
         succession: LogCompleteness,

@@ -192,8 +192,6 @@ fn open(disk: &SimDisk, keys: &str, now: Millis) -> (Arc<Broker>, Arc<Store>) {
     let options = BrokerOptions {
         replica_set: skua_broker::ReplicaSetOptions::of(&settings),
         takes_files: false,
-        founds_group: false,
-        succession: skua_broker::LogCompleteness::Clean,
         settings: Arc::new(settings),
         store: store.clone(),
         tiered: None,
@@ -206,6 +204,7 @@ fn open(disk: &SimDisk, keys: &str, now: Millis) -> (Arc<Broker>, Arc<Store>) {
         salt: 9,
     };
     let broker = Broker::new(options, now).expect("the tables are readable");
+    drop(broker.lead(None, skua_broker::LogCompleteness::Clean, now).expect("the disk works"));
     assert!(arrivals.set(Arc::downgrade(&broker)).is_ok());
     (broker, store)
 }

@@ -218,7 +218,7 @@ pub(super) async fn run(
     };
     completion.take_all().await;
     let promotion = Promotion {
-        epoch: 0,
+        epoch: Some(0),
         succession: shared.role.last_run.succession(),
         // The slaves that were asked will follow in a moment.
         slaves_come_ms: (!completion.asked.is_empty()).then_some(SLAVE_CONNECT_TIMEOUT_MS),

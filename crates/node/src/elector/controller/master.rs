@@ -157,7 +157,7 @@ pub(super) async fn begin(
         role.last_run.succession()
     };
     let promotion = Promotion {
-        epoch: epoch.into(),
+        epoch: Some(epoch.into()),
         succession,
         slaves_come_ms: Some(SLAVE_CONNECT_TIMEOUT_MS),
     };

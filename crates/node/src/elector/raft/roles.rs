@@ -95,7 +95,7 @@ impl RoleApplier {
             } else {
                 role.last_run.succession()
             };
-            let promotion = Promotion { epoch, succession, slaves_come_ms: None };
+            let promotion = Promotion { epoch: Some(epoch), succession, slaves_come_ms: None };
             if let Err(error) = role.promote(promotion, || Ok(())).await {
                 if self.last_error.replace(error.to_string()) != self.last_error {
                     skua_coverage::warn!(%error, "this broker cannot become master yet");
