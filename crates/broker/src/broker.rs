@@ -8,7 +8,6 @@ pub(crate) mod controlled;
 mod delay;
 pub(crate) mod deletion;
 pub(crate) mod denied;
-pub(crate) mod durability;
 pub(crate) mod expiry;
 mod lite_topics;
 mod loss;
@@ -35,7 +34,6 @@ use std::sync::{Arc, Mutex};
 use arc_swap::{ArcSwap, Guard};
 use skua_acl::{AclTable, AclTableError, Authorizer};
 use skua_config::Settings;
-use skua_ha::Replicas;
 use skua_protocol::Millis;
 use skua_protocol::message_id::UniqueIdSource;
 use skua_protocol::names::{self, SystemTopics};
@@ -58,6 +56,7 @@ use crate::outage::OutageState;
 use crate::pop::PopState;
 use crate::registration::RegisterBodyCache;
 use crate::replica_set::ReplicaSetOptions;
+use crate::replication::Replication;
 use crate::role::{RoleState, role_at_start};
 use crate::runtime::BrokerRuntime;
 use crate::settings::LiveSettings;
@@ -68,7 +67,6 @@ use crate::suspended::SuspendedRequests;
 use crate::tables::MetadataTables;
 use crate::users::cipher::UserCipher;
 use crate::users::{self, UserChangeError, UserTable};
-use controlled::ControllerModeState;
 use queues::RoundRobin;
 use slave::SlaveState;
 use transactions::Transactions;
@@ -93,9 +91,8 @@ pub struct Broker {
     pub(crate) tiered: Option<Arc<TieredStore>>,
     pub(crate) role: Arc<RoleState>,
     pub(crate) replica_set: ReplicaSetOptions,
-    pub(crate) replicas: Arc<Replicas>,
+    pub(crate) replication: Arc<dyn Replication>,
     pub(crate) slave_state: SlaveState,
-    pub(crate) controlled: ControllerModeState,
     outage: OutageState,
     acting: acting::ActingMasterState,
     pub(crate) escaped: Arc<EscapedMessages>,
@@ -136,7 +133,7 @@ impl Broker {
             broker_addr,
             replica_set,
             takes_files,
-            replicas,
+            replication,
             ha_address,
             process_id,
             salt,
@@ -234,9 +231,8 @@ impl Broker {
             tiered,
             role: Arc::new(RoleState::new(role)),
             replica_set,
-            replicas,
+            replication,
             slave_state: SlaveState::new(&settings),
-            controlled: ControllerModeState::default(),
             outage: OutageState::default(),
             acting: acting::ActingMasterState::default(),
             escaped,
@@ -302,7 +298,9 @@ impl Broker {
         self.tables.users.change(change)
     }
 
-    pub(crate) fn settings(&self) -> Guard<Arc<Settings>> {
+    /// The settings as they are now, for a short look.
+    #[inline]
+    pub fn settings(&self) -> Guard<Arc<Settings>> {
         self.settings.load()
     }
 

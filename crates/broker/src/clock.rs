@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 
+use futures_util::future::{Either, select};
 use skua_protocol::Millis;
 use skua_protocol::sync::{WakerKey, Wakers, lock};
 
@@ -161,8 +162,8 @@ impl WakeupTime {
 #[derive(Default)]
 pub(crate) struct Deadlines(Mutex<Wakers<Millis>>);
 
-/// A future that is ready when [`Deadlines::run_due`] was called at or after its deadline.
-pub(crate) struct Sleep {
+/// A future that is ready when the timed work has run at or after its deadline.
+pub struct Sleep {
     deadlines: Arc<Deadlines>,
     wait: WakerKey<Millis>,
 }
@@ -181,6 +182,16 @@ impl Deadlines {
         drop(sleeps);
         due.for_each(Waker::wake);
         next
+    }
+}
+
+impl Sleep {
+    /// The result of `work`; `None` if this deadline comes first.
+    pub async fn limit<T>(self, work: impl Future<Output = T> + Unpin) -> Option<T> {
+        match select(work, self).await {
+            Either::Left((result, _)) => Some(result),
+            Either::Right(_) => None,
+        }
     }
 }
 

@@ -10,7 +10,6 @@ use skua_protocol::{Millis, QueueId, names};
 use crate::broker::Broker;
 use crate::broker::messages::MessageReader;
 use crate::client::ConsumerGroup;
-use crate::replica_set::Quorum;
 use crate::topic_table::Topic;
 use crate::topic_table::attributes::{
     HANDLED_OFFSET_ATTRIBUTE, HANDLED_RESENT_ATTRIBUTE, HANDLED_TIME_ATTRIBUTE, MESSAGE_TYPE,
@@ -57,7 +56,7 @@ impl Broker {
             Some(address) => format!("the master at {address} has not answered yet"),
             None => "the address of the master is not known yet".to_owned(),
         });
-        (self.replica_set.quorum != Quorum::Majority).then_some(cause)
+        self.runtime.group_status().is_none().then_some(cause)
     }
 
     /// The state of the object store, if the broker has one.
@@ -67,7 +66,7 @@ impl Broker {
 
     /// The slaves that must be in sync, so that a send gets `SEND_OK`.
     pub fn slaves_needed(&self) -> usize {
-        if self.is_master() { self.durability().slaves_needed() } else { 0 }
+        if self.is_master() { self.runtime.slaves_needed(&self.settings()) } else { 0 }
     }
 
     /// The number of clients at this broker's own gRPC port. They know no other broker.

@@ -229,6 +229,7 @@ impl DelayLevels {
     pub(crate) fn run_due(
         &self,
         store: &Store,
+        epoch: Option<Epoch>,
         delivered: &dyn Fn(&str, Traffic),
         now: Millis,
     ) -> Option<Millis> {
@@ -236,7 +237,7 @@ impl DelayLevels {
         for (queue, level) in (0..).map(QueueId).zip(&self.levels) {
             let due = Millis(level.due.load(Ordering::Acquire));
             if is_due(due, level.delay_ms.max(RETRY_DELAY_MS), now) {
-                self.deliver(store, delivered, queue, level, now);
+                self.deliver(store, epoch, delivered, queue, level, now);
             }
             let due = level.due.load(Ordering::Acquire);
             next = crate::clock::earlier(next, (due != NO_DEADLINE).then_some(Millis(due)));
@@ -247,6 +248,7 @@ impl DelayLevels {
     fn deliver(
         &self,
         store: &Store,
+        epoch: Option<Epoch>,
         delivered: &dyn Fn(&str, Traffic),
         queue: QueueId,
         level: &DelayLevel,
@@ -258,7 +260,7 @@ impl DelayLevels {
         self.settle(store, queue, level, &mut under_way, now);
         let mut due = now.plus(COMMIT_POLL_INTERVAL_MS).0;
         if under_way.is_none() {
-            let (epoch, started_at) = (store.epoch(), level.next.load(Ordering::Relaxed));
+            let started_at = level.next.load(Ordering::Relaxed);
             let mut next = started_at;
             let next_due = self.deliver_batch(store, delivered, queue, level, &mut next, now);
             if next != started_at {

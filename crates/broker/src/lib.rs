@@ -41,6 +41,7 @@ mod queue_locks;
 mod registration;
 mod replica_deletions;
 mod replica_set;
+mod replication;
 mod request;
 mod retention;
 mod role;
@@ -68,18 +69,24 @@ mod users;
 pub use broker::acting::members::PeerReplicas;
 pub use broker::controlled::{IS_LEARNER_FIELD, IS_SKUA_FIELD, LACKS_SPACE_FIELD};
 pub use broker::denied::deny;
+pub use broker::metadata_log::COMMIT_TIMEOUT_MS;
 pub use broker::metrics::{
     BrokerMetrics, ConsumerLag, LAG_SERIES_MAX, MessagesIn, MessagesOut, TopicMetric,
 };
 pub use broker::slave::SlaveLinkStatus;
 pub use broker::{Broker, BrokerOptions};
+pub use clock::Sleep;
 pub use consumer_offsets::LocalCommit;
 pub use deleted_topics::RecentDeletions;
 pub use error::SettingsError;
 pub use java_metadata_sync::{JavaMetadataSync, SyncedOffsets};
 pub use master_client::{MasterClient, MasterSyncError};
 pub use registration::Registration;
-pub use replica_set::{Quorum, ReplicaSetOptions};
+pub use replica_set::ReplicaSetOptions;
+pub use replication::{
+    Admission, Commit, CopyError, LogTransition, Need, Replication, ReplicationError, Wait,
+    WriteKind,
+};
 pub use request::{
     GROUP_ORIGIN_FIELD, NOT_ACCEPTED_FIELD, has_replica_at, is_consuming, is_long_poll,
 };
@@ -87,7 +94,7 @@ pub use role::{
     Leadership, LeadershipChanged, LogCompleteness, MasterAddresses, PromotionError, Role,
     TakeoverPhase,
 };
-pub use runtime::{BrokerRuntime, RpcError, ScheduledTaskKind};
+pub use runtime::{BrokerRuntime, RpcError, ScheduledTaskKind, SlaveProgress};
 pub use stats::Distribution;
 pub use store_options::{MachineInfo, store_options};
 pub use tiered_source::{TieredSource, snapshot_position, topic_changes};

@@ -15,13 +15,7 @@ impl Broker {
 
     /// Like [`leads`](Self::leads), but a Raft leader asks its group. May wait without a limit.
     pub async fn confirm_lead(&self) -> bool {
-        let Broker { store, replica_set, .. } = self;
-        let is_confirmed = match store.epoch() {
-            _ if replica_set.quorum != crate::Quorum::Majority => true,
-            Some(epoch) => store.confirm_leadership(epoch).await.is_ok(),
-            None => false,
-        };
-        is_confirmed && self.leads()
+        self.confirm_master().resolve().await && self.leads()
     }
 
     /// The deletions in this broker's log. `None` unless this broker is the master.

@@ -1,38 +1,29 @@
-//! The facts that a broker needs about its replica set. The node supplies them at the start, so
-//! that no other code of this crate asks for the mode.
+//! The facts about a replica set that a broker's tables depend on. The wait for a safe answer is in
+//! [`Replication`](crate::Replication).
 
 use skua_config::Settings;
 
-/// Who must have a record before it is safe.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Quorum {
-    /// The slaves that `brokerRole` and `inSyncReplicas` ask for.
-    Slaves,
-    /// The sync-state set, whose size the node reports.
-    SyncStateSet,
-    /// Most members of the set.
-    Majority,
-}
-
-/// How the master is chosen, and who confirms its records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaSetOptions {
-    pub quorum: Quorum,
     /// Another broker can become master at any time, without an operator.
     pub has_elections: bool,
     /// An election can make a Java broker the master.
     pub may_elect_java: bool,
+    /// A master without topics writes no record, so that it can still join another replica set.
+    pub keeps_log_blank: bool,
+    /// An offset that is set back is flushed before the answer, because it may have no other copy.
+    pub flushes_rewinds: bool,
 }
 
 impl ReplicaSetOptions {
     pub fn of(settings: &Settings) -> Self {
-        let (quorum, has_elections, may_elect_java) = if settings.broker.enable_controller_mode {
-            (Quorum::SyncStateSet, true, true)
-        } else if settings.store.enable_dleger_commit_log {
-            (Quorum::Majority, true, false)
-        } else {
-            (Quorum::Slaves, false, false)
-        };
-        Self { quorum, has_elections, may_elect_java }
+        let is_controlled = settings.broker.enable_controller_mode;
+        let is_group = settings.store.enable_dleger_commit_log && !is_controlled;
+        Self {
+            has_elections: is_controlled || is_group,
+            may_elect_java: is_controlled,
+            keeps_log_blank: !is_group,
+            flushes_rewinds: !is_group,
+        }
     }
 }

@@ -3,7 +3,7 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
@@ -119,8 +119,6 @@ pub enum PromotionError {
 
 pub(crate) struct RoleState {
     current: ArcSwap<Leadership>,
-    /// How often this broker lost the role of master without a complete handover.
-    losses: AtomicU64,
     /// Each connection of a producer or consumer has a clone.
     pub clients: Arc<()>,
     /// Counts all changes, and wakes the tasks that wait for the next. Held while one is published.
@@ -163,7 +161,6 @@ impl RoleState {
         };
         Self {
             current: ArcSwap::from_pointee(leadership),
-            losses: AtomicU64::new(0),
             clients: Arc::default(),
             changes: Mutex::default(),
             changing: Mutex::default(),
@@ -191,16 +188,6 @@ impl RoleState {
         assert!(before > 0, "a request of the master ends that was not counted");
     }
 
-    pub(crate) fn tenure(self: &Arc<Self>) -> MasterTerm {
-        let losses = self.losses.load(Ordering::SeqCst);
-        MasterTerm { state: self.clone(), losses }
-    }
-
-    /// Ends every [`MasterTerm`].
-    pub(crate) fn note_loss(&self) {
-        self.losses.fetch_add(1, Ordering::SeqCst);
-    }
-
     pub(crate) fn is_idle(&self) -> bool {
         self.in_flight.iter().all(|count| count.0.load(Ordering::SeqCst) == 0)
     }
@@ -216,11 +203,6 @@ impl RoleState {
     /// Whether this broker accepts messages.
     pub(crate) fn is_master(&self) -> bool {
         self.get() == Role::Master
-    }
-
-    /// Whether this broker is master, or is handing that role over.
-    pub(crate) fn holds_epoch(&self) -> bool {
-        self.current.load().holds_epoch
     }
 
     /// Whether this broker accepts no messages.
@@ -339,18 +321,6 @@ impl Future for LeadershipChanged {
 impl Drop for LeadershipChanged {
     fn drop(&mut self) {
         lock(&self.state.changes).waiting.remove(&self.wait);
-    }
-}
-
-/// The time in which a broker stays master. Its promises about slaves hold only for this time.
-pub(crate) struct MasterTerm {
-    state: Arc<RoleState>,
-    losses: u64,
-}
-
-impl MasterTerm {
-    pub(crate) fn is_over(&self) -> bool {
-        self.state.losses.load(Ordering::SeqCst) != self.losses
     }
 }
 

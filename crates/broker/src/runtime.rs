@@ -1,13 +1,13 @@
 //! The functions that a broker needs from the process that runs it.
 
 use std::io;
+use std::net::{IpAddr, SocketAddr};
 
 use skua_config::Settings;
-use skua_ha::Epochs;
-use skua_protocol::body::RouteData;
+use skua_protocol::body::{Epoch, RouteData};
 use skua_protocol::request::{HandOver, HandOverResponse, RaftControl, TakeOver, TakeOverResponse};
 use skua_protocol::service::BoxFuture;
-use skua_protocol::{Command, Millis};
+use skua_protocol::{Command, Millis, PhysicalOffset};
 
 /// The kinds of a broker's timed work. Each has its own thread, so that it cannot delay the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,24 +98,25 @@ pub trait BrokerRuntime: Send + Sync + 'static {
     fn group_status(&self) -> Option<BoxFuture<Result<Vec<u8>, String>>> {
         None
     }
-    /// Returns true if another member of this broker's Raft group is connected from this host.
-    fn has_member_at(&self, _host: std::net::IpAddr) -> bool {
+    /// Returns true if a slave or another member of the Raft group is connected from this host.
+    fn has_replica_at(&self, _host: IpAddr) -> bool {
         false
     }
     /// Hands this master's role to a slave, or returns why not.
     fn hand_over(&self, asked: HandOver) -> BoxFuture<Result<HandOverResponse, String>>;
     /// Takes over the master's role, or returns why not.
     fn take_over(&self, asked: TakeOver) -> BoxFuture<Result<TakeOverResponse, String>>;
-    /// False if this broker has not heard from its elector for so long that another master may exist.
-    fn has_lease(&self) -> bool {
-        true
+    /// The slaves of a log that ends at `end`, and the hosts that were refused because their log
+    /// differs.
+    fn slaves(&self, _end: PhysicalOffset) -> (Vec<SlaveProgress>, Vec<(IpAddr, String)>) {
+        (Vec::new(), Vec::new())
     }
-    /// Asks the controller now. False if it names another master, or does not answer.
-    fn confirm_master(&self) -> BoxFuture<bool> {
-        Box::pin(std::future::ready(true))
+    /// The slaves that must be in sync, so that a send to a master gets `SEND_OK`.
+    fn slaves_needed(&self, _settings: &Settings) -> usize {
+        0
     }
     /// The epochs of the log; `None` outside of controller mode.
-    fn epochs(&self) -> Option<Epochs> {
+    fn epochs(&self) -> Option<Vec<Epoch>> {
         None
     }
     /// Asks the controller for this broker's role soon, if there is a controller.
@@ -129,6 +130,20 @@ pub trait BrokerRuntime: Send + Sync + 'static {
     /// Writes the changed keys of `settings` to the configuration file, for the next start. Does
     /// nothing if the broker was started without a file.
     fn save_settings(&self, settings: &Settings) -> io::Result<()>;
+}
+
+/// A slave of this master, for operators. All offsets are physical.
+#[derive(Clone, Debug)]
+pub struct SlaveProgress {
+    pub addr: SocketAddr,
+    pub in_sync: bool,
+    /// The slave surely has the log before this offset.
+    pub acked: Option<u64>,
+    /// The slave says that its log ends here.
+    pub reported: Option<u64>,
+    pub sent: u64,
+    pub lag_ms: i64,
+    pub bytes_per_second: u64,
 }
 
 /// Why a call has no answer.

@@ -28,6 +28,7 @@ use skua_store::{Store, StoreOptions};
 use crate::broker::{Broker, BrokerOptions};
 use crate::delay;
 use crate::oneshot::{Sender, oneshot};
+use crate::replication::scripted::ScriptedReplication;
 use crate::runtime::{BrokerRuntime, RpcError, ScheduledTaskKind};
 use crate::store_options::found_deletions;
 use crate::test_peer::TestPeer;
@@ -43,7 +44,7 @@ pub(crate) struct TestRuntime {
     /// If set, name servers do not answer. The calls that wait are answered when it is removed.
     pub hanging: Mutex<Option<Vec<Sender<()>>>>,
     pub wake: AtomicI64,
-    pub lacks_lease: AtomicBool,
+    pub has_replica: AtomicBool,
     now: AtomicI64,
     /// Changed keys in the configuration file. The value [`DISK_FULL`] cannot be written.
     pub saved: Mutex<Vec<(String, String)>>,
@@ -72,8 +73,8 @@ impl TestRuntime {
 }
 
 impl BrokerRuntime for TestRuntime {
-    fn has_lease(&self) -> bool {
-        !self.lacks_lease.load(Ordering::SeqCst)
+    fn has_replica_at(&self, _: std::net::IpAddr) -> bool {
+        self.has_replica.load(Ordering::SeqCst)
     }
 
     fn now(&self) -> Millis {
@@ -183,6 +184,7 @@ pub(crate) struct TestBroker {
     pub disk: SimDisk,
     pub peer: Arc<TestPeer>,
     pub asked: Arc<TestRuntime>,
+    pub replication: Arc<ScriptedReplication>,
     pub now: Millis,
     conf: String,
 }
@@ -248,7 +250,7 @@ impl TestBroker {
         let store = Arc::new(store);
         let asked = Arc::new(TestRuntime {
             registrations: AtomicU64::new(0),
-            lacks_lease: AtomicBool::new(false),
+            has_replica: AtomicBool::new(false),
             hanging: Mutex::default(),
             wake: AtomicI64::new(i64::MAX),
             now: AtomicI64::new(now.0),
@@ -257,7 +259,7 @@ impl TestBroker {
             routes: Mutex::default(),
             in_own_name: Mutex::default(),
         });
-        let gap_max = u64::try_from(settings.store.ha_max_gap_not_in_sync).expect("not negative");
+        let replication = ScriptedReplication::new(store.clone(), &settings);
         let broker = Broker::new(
             BrokerOptions {
                 replica_set: crate::ReplicaSetOptions::of(&settings),
@@ -266,7 +268,7 @@ impl TestBroker {
                 store: store.clone(),
                 tiered: None,
                 runtime: asked.clone(),
-                replicas: skua_ha::Replicas::new(gap_max),
+                replication: replication.clone(),
                 address: ([127, 0, 0, 1], 12_911).into(),
                 broker_addr: "127.0.0.1:12911".to_owned(),
                 ha_address: "127.0.0.1:12912".to_owned(),
@@ -283,7 +285,16 @@ impl TestBroker {
         }
         assert!(arrivals.set(broker.clone()).is_ok());
         broker.follow_store();
-        Self { broker, store, disk, peer: TestPeer::new(1), asked, now, conf: conf.to_owned() }
+        Self {
+            broker,
+            store,
+            disk,
+            peer: TestPeer::new(1),
+            asked,
+            replication,
+            now,
+            conf: conf.to_owned(),
+        }
     }
 
     /// Stops the broker like SIGTERM does, and starts it again.
@@ -321,7 +332,7 @@ impl TestBroker {
     /// Makes the broker refuse the answers of clients, or take them again.
     pub(crate) fn refuse(&mut self, cause: Refusal, is_on: bool) {
         match cause {
-            Refusal::NoLease => self.asked.lacks_lease.store(is_on, Ordering::SeqCst),
+            Refusal::NoLease => self.replication.lacks_lease.store(is_on, Ordering::SeqCst),
             Refusal::FullDisk => {
                 let available = is_on.then_some(1 << 30);
                 self.disk

@@ -18,6 +18,7 @@ use tokio::sync::watch;
 
 use crate::acting::ActingMasterTasks;
 use crate::deletion_notices::DeletionNotices;
+use crate::elector;
 use crate::elector::controller::{self, ControllerElector};
 use crate::elector::raft::{self, RaftAdmin, RaftElector, peers};
 use crate::java_slaves::JavaSlaves;
@@ -181,6 +182,8 @@ impl BrokerNode {
             store.is_controlled().then(|| EpochLog::open(runtime, store.clone(), &settings));
         let epoch_log = epoch_log.transpose()?;
         let cluster = settings.broker.broker_cluster_name.clone();
+        let replicas =
+            Replicas::new(u64::try_from(settings.store.ha_max_gap_not_in_sync).unwrap_or(0));
         let outbound = Arc::new(OutboundCalls {
             runtime: runtime.clone(),
             registrations: Arc::default(),
@@ -193,6 +196,8 @@ impl BrokerNode {
                 cluster,
             ),
             client: client.clone(),
+            replicas: replicas.clone(),
+            replication: elector::replication(store.clone(), replicas.clone(), epoch_log.clone()),
             role: Default::default(),
             switch: Default::default(),
             group: Default::default(),
@@ -200,8 +205,6 @@ impl BrokerNode {
             replica_set: replica_set.clone(),
             epoch_log: epoch_log.clone(),
         });
-        let replicas =
-            Replicas::new(u64::try_from(settings.store.ha_max_gap_not_in_sync).unwrap_or(0));
         let options = BrokerOptions {
             settings: settings.clone(),
             store: store.clone(),
@@ -209,7 +212,7 @@ impl BrokerNode {
             runtime: outbound.clone(),
             replica_set: rules,
             takes_files,
-            replicas: replicas.clone(),
+            replication: outbound.replication.clone(),
             address: store_host,
             broker_addr: address.clone(),
             ha_address: host_and_port(&settings.broker.broker_ip2, settings.store.ha_listen_port),

@@ -1,18 +1,20 @@
 //! Implements what the broker needs from its process ([`BrokerRuntime`]).
 
 use std::io;
+use std::net::IpAddr;
 use std::sync::{Arc, OnceLock, Weak};
 
 use futures_util::task::AtomicWaker;
-use skua_broker::{BrokerRuntime, RpcError, ScheduledTaskKind};
+use skua_broker::{BrokerRuntime, RpcError, ScheduledTaskKind, SlaveProgress};
 use skua_config::Settings;
-use skua_ha::Epochs;
-use skua_protocol::body::RouteData;
+use skua_ha::{ReplicaProgress, ReplicaStatus, Replicas};
+use skua_protocol::body::{Epoch, RouteData};
 use skua_protocol::request::{HandOver, HandOverResponse, RaftControl, TakeOver, TakeOverResponse};
 use skua_protocol::service::BoxFuture;
-use skua_protocol::{Command, Millis, ReplicaSetId};
+use skua_protocol::{Command, Millis, PhysicalOffset, ReplicaSetId};
 use skua_remoting::CallError;
 
+use crate::elector::ElectorReplication;
 use crate::elector::raft::RaftAdmin;
 use crate::peer_brokers::PeerBrokerClient;
 use crate::registration::RegistrationRequests;
@@ -37,6 +39,8 @@ pub(crate) struct OutboundCalls {
     pub routes: Arc<RouteCache>,
     pub neighbours: Arc<PeerBrokerClient>,
     pub client: RpcClient,
+    pub replicas: Arc<Replicas>,
+    pub replication: Arc<dyn ElectorReplication>,
     /// Set before the ports open.
     pub role: OnceLock<Weak<RoleChanger>>,
     /// Set when the broker has started.
@@ -105,17 +109,26 @@ impl BrokerRuntime for OutboundCalls {
         }
     }
 
-    fn has_lease(&self) -> bool {
-        self.epoch_log.as_ref().is_none_or(|log| log.has_lease())
+    fn slaves(&self, end: PhysicalOffset) -> (Vec<SlaveProgress>, Vec<(IpAddr, String)>) {
+        let slave = |ReplicaStatus { addr, in_sync, progress, .. }| {
+            let ReplicaProgress { acked, reported, sent, lag_ms, bytes_per_second, .. } = progress;
+            SlaveProgress { addr, in_sync, acked, reported, sent, lag_ms, bytes_per_second }
+        };
+        (self.replicas.views(end.0).into_iter().map(slave).collect(), self.replicas.diverged())
     }
 
-    fn confirm_master(&self) -> BoxFuture<bool> {
-        let Some(log) = self.epoch_log.clone() else { return Box::pin(std::future::ready(true)) };
-        Box::pin(log.confirm_master())
+    fn slaves_needed(&self, settings: &Settings) -> usize {
+        self.replication.slaves_needed(settings)
     }
 
-    fn epochs(&self) -> Option<Epochs> {
-        self.epoch_log.as_ref().map(|log| log.epochs())
+    fn epochs(&self) -> Option<Vec<Epoch>> {
+        let epochs = self.epoch_log.as_ref()?.epochs();
+        let entries = epochs.with_ends(i64::MAX as u64).map(|(entry, end)| Epoch {
+            epoch: entry.epoch,
+            start_offset: entry.start as i64,
+            end_offset: end as i64,
+        });
+        Some(entries.collect())
     }
 
     fn ask_controller(&self) {
@@ -180,8 +193,9 @@ impl BrokerRuntime for OutboundCalls {
         Some(Box::pin(async move { group.handle(asked).await }))
     }
 
-    fn has_member_at(&self, host: std::net::IpAddr) -> bool {
-        self.group.get().is_some_and(|group| group.has_member_at(host))
+    fn has_replica_at(&self, host: IpAddr) -> bool {
+        self.replicas.has_slave_at(host)
+            || self.group.get().is_some_and(|group| group.has_member_at(host))
     }
 
     fn hand_over(&self, asked: HandOver) -> BoxFuture<Result<HandOverResponse, String>> {

@@ -27,7 +27,8 @@ use crate::delay::DelayLevels;
 use crate::files::{LoadError, SaveError};
 use crate::group_queue::GroupQueue;
 use crate::identity::BrokerIdentity;
-use crate::replica_set::{Quorum, ReplicaSetOptions};
+use crate::replica_set::ReplicaSetOptions;
+use crate::replication::{LogTransition, Replication};
 use crate::role::{PromotionError, Role, RoleState};
 use crate::runtime::ScheduledTaskKind;
 use crate::settings::LiveSettings;
@@ -39,7 +40,7 @@ use crate::tables::{METADATA_QUEUE_ID, MetadataTables, records_in};
 use crate::transaction::TransactionError;
 
 /// How long an answer waits for the others. Java: `maxWaitAckTimeMs` of DLedger.
-pub(crate) const COMMIT_TIMEOUT_MS: i64 = 2_500;
+pub const COMMIT_TIMEOUT_MS: i64 = 2_500;
 
 /// How long a leader with a full disk keeps offsets that no other member has. Meanwhile a member
 /// with disk space can become leader.
@@ -110,16 +111,16 @@ pub(crate) struct MetadataLog<'a> {
     pub(super) role: &'a RoleState,
     pub(super) settings: &'a LiveSettings,
     pub(super) replica_set: ReplicaSetOptions,
+    pub(super) replication: &'a dyn Replication,
     pub(super) clock: &'a BrokerClock,
     pub(super) queues: TopicQueues<'a>,
     pub(super) scheduler: MetadataScheduler<'a>,
 }
 
 impl MetadataLog<'_> {
-    /// The store's epoch; `None` if it is closed for appends. Without elections there is only one.
     #[inline]
     fn epoch(&self) -> Option<Epoch> {
-        if self.replica_set.has_elections { self.store.epoch() } else { Some(Epoch::default()) }
+        self.replication.epoch()
     }
 
     /// Whether this broker leads its group and has read the records of every earlier leader, so
@@ -133,8 +134,14 @@ impl MetadataLog<'_> {
     /// Then it does not know yet what another leader has done. False without elections.
     #[inline]
     pub(crate) fn has_lost_leadership(&self) -> bool {
+        self.led_epoch().is_none()
+    }
+
+    /// The epoch in which this broker became master, unless it has ended.
+    #[inline]
+    pub(crate) fn led_epoch(&self) -> Option<Epoch> {
         let mastered = self.tables.mastered.load(Ordering::SeqCst);
-        self.epoch().is_none_or(|epoch| epoch.0 != mastered)
+        self.epoch().filter(|epoch| epoch.0 == mastered)
     }
 
     /// Ends when the group has agreed on all table changes so far. If the answer has table entries,
@@ -157,7 +164,7 @@ impl MetadataLog<'_> {
             (log.ticket(has_changes), has_changes)
         };
         // If the group agrees on a new record of this broker, that also confirms its leadership.
-        let mut still = (leads && !writes).then(|| self.store.confirm_leadership(epoch));
+        let mut still = (leads && !writes).then(|| self.replication.confirm(epoch));
         loop {
             // Release the lock before waiting.
             let step = {
@@ -181,7 +188,7 @@ impl MetadataLog<'_> {
                         // Consumers may make room on the disk. The group cannot agree on anything
                         // before.
                         Err(cause) if leads && cause.is_full() && !is_new_holder() => {
-                            still = Some(self.store.confirm_leadership(epoch));
+                            still = Some(self.replication.confirm(epoch));
                             CommitStep::Done
                         }
                         appended => {
@@ -200,7 +207,7 @@ impl MetadataLog<'_> {
             }
         }
         match still {
-            Some(still) => Ok(still.await?),
+            Some(still) => still.resolve().await.then_some(()).ok_or(MetadataCommitError::Lost),
             None => Ok(()),
         }
     }
@@ -703,9 +710,9 @@ impl MetadataLog<'_> {
         }
     }
 
-    /// This broker becomes leader. Applies the whole log, calls `open` to open it for appends, and
+    /// This broker becomes leader. Applies the whole log, opens it for appends, and
     /// records its own changes from then on. Returns false if the tables are from the files.
-    pub(crate) fn lead_tables(&self, open: impl FnOnce()) -> Result<bool, PromotionError> {
+    pub(crate) fn lead_tables(&self) -> Result<bool, PromotionError> {
         // Read the epoch first. If this broker loses and regains leadership meanwhile, it has not
         // read the records in between.
         let epoch = self.epoch();
@@ -720,8 +727,7 @@ impl MetadataLog<'_> {
         {
             return Err(self.tables.unknown_format().unwrap_or(PromotionError::Tables));
         }
-        open();
-        let epoch = if self.replica_set.quorum == Quorum::Majority { epoch } else { self.epoch() };
+        let epoch = self.replication.transition(LogTransition::Open).or(epoch);
         log.lead(epoch);
         self.tables.must_follow.store(0, Ordering::SeqCst);
         self.tables.snapshot_wanted_from.store(0, Ordering::SeqCst);
@@ -746,16 +752,14 @@ impl MetadataLog<'_> {
     /// Whether there is neither a record nor anything to write. A Raft leader always writes, because
     /// its followers may have changes that nobody has agreed on.
     pub(crate) fn is_blank(&self) -> bool {
-        self.store.appended().0 == 0
-            && self.tables.are_blank()
-            && self.replica_set.quorum != Quorum::Majority
+        self.store.appended().0 == 0 && self.tables.are_blank() && self.replica_set.keeps_log_blank
     }
 
-    /// This broker stays leader after it had closed its log for a handover.
+    /// Opens the log again, because this broker stays leader after a failed handover.
     pub(crate) fn resume_leading_tables(&self) {
-        if self.replica_set.quorum != Quorum::Majority {
-            lock(&self.tables.log).resume_leading(self.epoch());
-            self.tables.mastered.store(self.epoch().map_or(0, |epoch| epoch.0), Ordering::SeqCst);
+        if let Some(epoch) = self.replication.transition(LogTransition::Reopen) {
+            lock(&self.tables.log).resume_leading(Some(epoch));
+            self.tables.mastered.store(epoch.0, Ordering::SeqCst);
         }
     }
 

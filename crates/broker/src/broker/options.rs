@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use skua_config::Settings;
-use skua_ha::Replicas;
 use skua_store::{ConfigFiles, DiskError, Store};
 use skua_tiered::TieredStore;
 
@@ -13,6 +12,7 @@ use crate::delay::DelayLevelError;
 use crate::files::{ConfigFile, ConfigStorage, LoadError, SaveError};
 use crate::pop::modes;
 use crate::replica_set::ReplicaSetOptions;
+use crate::replication::Replication;
 use crate::role::PromotionError;
 use crate::runtime::BrokerRuntime;
 use crate::sql92::bloom::BloomError;
@@ -35,8 +35,7 @@ pub struct BrokerOptions {
     /// The files in `config/` count, and not the tables in the log, because another server or an
     /// operator has changed them.
     pub takes_files: bool,
-    /// The slaves of this broker.
-    pub replicas: Arc<Replicas>,
+    pub replication: Arc<dyn Replication>,
     /// The address for slaves: `brokerIP2:haListenPort`.
     pub ha_address: String,
     /// For the ids of messages whose sender gave none.

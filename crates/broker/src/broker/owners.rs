@@ -6,7 +6,6 @@ use super::acting::ActingMaster;
 use super::clients::SubscriptionLookup;
 use super::delay::DelayRouter;
 use super::deletion::ResourceDeleter;
-use super::durability::DurabilityWaiter;
 use super::expiry::ExpiryTracker;
 use super::lite_topics::LiteTopics;
 use super::loss::ConsumerOffsetGuard;
@@ -104,22 +103,6 @@ impl Broker {
     }
 
     #[inline]
-    pub(crate) fn durability(&self) -> DurabilityWaiter<'_> {
-        DurabilityWaiter {
-            store: &self.store,
-            quorum: self.replica_set.quorum,
-            controlled: &self.controlled,
-            replicas: &self.replicas,
-            slave_state: &self.slave_state,
-            role: &self.role,
-            settings: &self.settings,
-            clock: &self.clock,
-            waiting: &self.waiting,
-            lite_topics: self.lite_topics(),
-        }
-    }
-
-    #[inline]
     pub(crate) fn metadata_log(&self) -> MetadataLog<'_> {
         MetadataLog {
             settings: &self.settings,
@@ -129,6 +112,7 @@ impl Broker {
             identity: &self.identity,
             role: &self.role,
             replica_set: self.replica_set,
+            replication: &*self.replication,
             clock: &self.clock,
             queues: self.queues(),
             scheduler: self.scheduler(),

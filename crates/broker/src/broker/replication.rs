@@ -1,16 +1,46 @@
-//! The state of a broker as the links of replication need it.
+//! The state of a broker as its replication needs it.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use skua_config::Settings;
-use skua_ha::ReplicaStatus;
 use skua_protocol::{Millis, PhysicalOffset};
 
 use super::Broker;
 use super::slave::SlaveLinkStatus;
+use crate::clock::Sleep;
+use crate::lite;
+use crate::replication::{Admission, Wait};
+use crate::runtime::SlaveProgress;
 
 impl Broker {
+    /// True if this master refuses changes, because another broker may be the master by now.
+    pub(crate) fn lacks_lease(&self) -> bool {
+        self.replication.admit(self, Admission::Change).is_err() && self.is_master()
+    }
+
+    /// Whether no newer master exists. The wait has no time limit.
+    pub(crate) fn confirm_master(&self) -> Wait<bool> {
+        let epoch = self.metadata_log().led_epoch();
+        epoch.map_or(Wait::Ready(false), |epoch| self.replication.confirm(epoch))
+    }
+
+    /// The time limit of an answer, `ms` milliseconds from now.
+    pub fn deadline(&self, ms: i64) -> Sleep {
+        self.clock.sleep(ms)
+    }
+
+    /// Wakes the consumers, because they may now get the withheld messages of these topics.
+    pub fn messages_released(&self, topics: &BTreeSet<String>) {
+        for queue in topics.iter().filter(|topic| lite::is_queue(topic)) {
+            self.lite_topics().lite_arrived(queue, self.clock.now());
+        }
+        if !topics.is_empty() {
+            self.waiting.wake_all();
+        }
+    }
+
     /// The names of all topics, including the system's.
     pub fn topic_names(&self) -> Vec<String> {
         self.tables
@@ -33,7 +63,7 @@ impl Broker {
 
     /// Handles new progress of a slave, or the end of its link.
     pub fn slaves_changed(&self) {
-        if self.durability().update_high_watermark() {
+        if self.replication.update_high_watermark(self) {
             self.store.dispatch_inline();
         }
     }
@@ -48,9 +78,14 @@ impl Broker {
         self.slave_state.set_grace(until);
     }
 
+    /// True while the slaves of a new master have time to connect.
+    pub fn awaits_slaves(&self) -> bool {
+        self.clock.monotonic(self.clock.now()) < self.slave_state.grace()
+    }
+
     /// The slaves of this master, and the slaves that were refused because their log differs.
-    pub fn slaves(&self) -> (Vec<ReplicaStatus>, Vec<(IpAddr, String)>) {
-        (self.replicas.views(self.store.appended().0), self.replicas.diverged())
+    pub fn slaves(&self) -> (Vec<SlaveProgress>, Vec<(IpAddr, String)>) {
+        self.runtime.slaves(self.store.appended())
     }
 
     /// The link to the master, if this broker is a slave.

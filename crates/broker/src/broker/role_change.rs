@@ -16,6 +16,7 @@ use super::deletion::PendingDeletions;
 use super::{Broker, OpenError};
 use crate::clock::BrokerClock;
 use crate::error::SettingsError;
+use crate::replication::LogTransition;
 use crate::role::{
     Leadership, LeadershipChanged, LogCompleteness, MasterAddresses, PromotionError, Role,
     TakeoverPhase,
@@ -107,7 +108,15 @@ impl Broker {
         let _held = hold_masters_work(&self.clock, &self.deletions);
         self.transactions.shutdown(&self.transaction_context(), now);
         self.log_last_progress(now);
-        self.store.become_replica()
+        self.stop_appending()
+    }
+
+    /// Closes the log and returns its end. A broker that still accepts requests is deposed by that.
+    fn stop_appending(&self) -> PhysicalOffset {
+        let transition =
+            if self.is_master() { LogTransition::Depose } else { LogTransition::Close };
+        self.replication.transition(transition);
+        self.store.appended()
     }
 
     /// Stops the timer, and writes the progress of all confirmed deliveries to the log.
@@ -123,12 +132,9 @@ impl Broker {
     /// do not say that their message is safe. The name servers are told at once.
     pub fn demote(&self, id: i64) -> PhysicalOffset {
         let _changing = lock(&self.role.changing);
-        let end = self.store.become_replica();
-        if self.is_master() {
-            self.role.note_loss();
-        }
+        let end = self.stop_appending();
         self.role.set(Role::Neither(id), |next| next.holds_epoch = false);
-        self.durability().update_high_watermark();
+        self.replication.update_high_watermark(self);
         self.metadata_log().stop_leading_tables();
         drop(self.scheduler().register_all());
         self.store.set_timer_delivers(false);
@@ -139,7 +145,6 @@ impl Broker {
     /// become master.
     pub fn resume_accepting(&self, now: Millis) {
         let _changing = lock(&self.role.changing);
-        self.store.stay_primary();
         self.metadata_log().resume_leading_tables();
         self.start_accepting(self.leadership().epoch, now);
     }
@@ -206,7 +211,7 @@ impl Broker {
         now: Millis,
     ) -> Result<(), PromotionError> {
         let (metadata_log, end) = (self.metadata_log(), self.store.appended());
-        let is_from_log = metadata_log.lead_tables(|| self.store.become_primary())?;
+        let is_from_log = metadata_log.lead_tables()?;
         let may_lack_records = succession == LogCompleteness::MayLackRecords;
         let taken = (|| {
             self.deleter().resume_deletions(epoch.unwrap_or(0));
@@ -233,7 +238,7 @@ impl Broker {
             Ok(())
         })();
         if taken.is_err() {
-            self.store.become_replica();
+            self.stop_appending();
             metadata_log.stop_leading_tables();
             return taken;
         }
@@ -258,7 +263,7 @@ impl Broker {
             next.advance_epoch(epoch);
             next.holds_epoch = true;
         });
-        self.durability().update_high_watermark();
+        self.replication.update_high_watermark(self);
         self.store.set_timer_delivers(true);
         self.clock.wake_all(now);
     }
@@ -268,15 +273,12 @@ impl Broker {
     pub fn follow(&self, id: i64, now: Millis) {
         let _changing = lock(&self.role.changing);
         let was = self.role.get();
-        self.store.become_replica();
-        if was == Role::Master {
-            self.role.note_loss();
-        }
+        self.stop_appending();
         self.store.set_timer_delivers(false);
         self.metadata_log().stop_leading_tables();
         self.tables.offsets.keep_local_commits();
         self.role.set(Role::Slave(id), |next| next.holds_epoch = false);
-        self.durability().update_high_watermark();
+        self.replication.update_high_watermark(self);
         self.metadata_log().tables_arrived();
         drop(self.scheduler().register_all());
         self.clock.wake_all(now);

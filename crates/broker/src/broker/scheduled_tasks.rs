@@ -181,7 +181,7 @@ impl Broker {
                 |topic: &str, put: Traffic| self.stats().count_delivery(topic, put, now);
             let progress = || self.delay.offsets().fold(0, |sum, (_, next)| next.wrapping_add(sum));
             let before = progress();
-            next = self.delay.run_due(&self.store, &delivered, now);
+            next = self.delay.run_due(&self.store, self.replication.epoch(), &delivered, now);
             if progress() != before {
                 self.scheduler().wake_to_save_offsets(now);
             }
@@ -189,7 +189,7 @@ impl Broker {
         next = earlier(next, self.pops().run_pops(now));
         next = earlier(next, self.lite_topics().run_lite(now));
         next = earlier(next, self.transactions.run_due(&self.transaction_context(), now));
-        self.durability().update_high_watermark();
+        self.replication.update_high_watermark(self);
         earlier(next, self.outage.is_on().then(|| now.plus(outage::CHECK_INTERVAL_MS)))
     }
 

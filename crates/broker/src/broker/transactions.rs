@@ -122,7 +122,7 @@ pub(crate) struct Transactions {
     kept: Mutex<Option<TransactionOffsets>>,
     /// Offsets that become valid when the group has agreed on the log up to this end. A leader that
     /// loses its leadership may lose the records that settled the messages.
-    under_way: Mutex<Option<(Option<Epoch>, PhysicalOffset, TransactionOffsets)>>,
+    under_way: Mutex<Option<(Epoch, PhysicalOffset, TransactionOffsets)>>,
     round: Mutex<Option<CheckRound>>,
     /// When the next round begins.
     round_due: AtomicI64,
@@ -429,14 +429,11 @@ impl Transactions {
         now: Millis,
     ) -> bool {
         let store = broker.store;
-        let epoch = store.epoch();
-        if broker.metadata_log.has_lost_leadership() {
-            return false;
-        }
+        let Some(epoch) = broker.metadata_log.led_epoch() else { return false };
         let mut under_way = lock(&self.under_way);
         let (epoch, end, progress) =
             *under_way.get_or_insert_with(|| (epoch, store.appended(), queue.progress()));
-        let Some(outcome) = store.is_confirmed(end, epoch) else { return false };
+        let Some(outcome) = store.is_confirmed(end, Some(epoch)) else { return false };
         *under_way = None;
         if outcome.is_err() {
             return false;

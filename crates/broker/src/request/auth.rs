@@ -37,7 +37,7 @@ fn change(
 /// Tools send a change to each broker, so it may have come from another broker already. Then a
 /// request succeeds if it asks for what is there.
 fn may_come_twice(RequestContext { broker, .. }: &RequestContext<'_>) -> bool {
-    let has_slaves = || broker.replicas.in_sync(broker.store.appended().0) > 0;
+    let has_slaves = || broker.slaves().0.iter().any(|slave| slave.in_sync);
     broker.tables.users.are_shared()
         && (broker.replica_set.has_elections || !broker.is_master() || has_slaves())
 }

@@ -35,7 +35,7 @@ const RESPONSE_TIMEOUT_MS: i64 = 10_000;
 
 /// Returns true if a slave of this broker, or a member of its Raft group, is connected from `host`.
 pub fn has_replica_at(broker: &Broker, host: IpAddr) -> bool {
-    broker.replicas.has_slave_at(host) || broker.runtime.has_member_at(host)
+    broker.runtime.has_replica_at(host)
 }
 
 /// Removes the client's address from the remark, unless a replica has sent the request. Access control,

@@ -1,9 +1,7 @@
 //! Requests between the brokers of one name, and their state for operators (906, 907, 908, 1007,
 //! 1008, 770001 to 770005 and 770010).
 
-use skua_protocol::body::{
-    Epoch, EpochCache, HaClientInfo, HaConnectionInfo, HaRuntimeInfo, RaftStatus,
-};
+use skua_protocol::body::{EpochCache, HaClientInfo, HaConnectionInfo, HaRuntimeInfo, RaftStatus};
 use skua_protocol::request::{
     ExchangeBrokerHaInfo, ExchangeBrokerHaInfoResponse, HandOver, RaftControl, ReadLog,
     ResetMasterFlushOffset, TakeOver,
@@ -46,16 +44,11 @@ pub(crate) fn epochs(call: &RequestContext<'_>, _: Command) -> HandlerResult {
     // Java's text.
     let refusal = || RequestError::Other("this request only for controllerMode ".into());
     let epochs = broker.runtime.epochs().ok_or_else(refusal)?;
-    let entries = epochs.with_ends(i64::MAX as u64).map(|(entry, end)| Epoch {
-        epoch: entry.epoch,
-        start_offset: entry.start as i64,
-        end_offset: end as i64,
-    });
     let mut answer = Command::success().with_body(json::to_vec(&EpochCache {
         broker_id: broker.role().id(),
         broker_name: broker.identity.name.clone(),
         cluster_name: broker.identity.cluster_name.clone(),
-        epoch_list: entries.collect(),
+        epoch_list: epochs,
         max_offset: broker.store.appended().0 as i64,
     }));
     if broker.store.lacks_space() {
@@ -171,16 +164,16 @@ fn status_of_pair(broker: &Broker) -> HandlerResult {
         };
     } else {
         info.master_commit_log_max_offset = end as i64;
-        for slave in broker.replicas.views(end) {
-            let acked = slave.progress.reported.unwrap_or(0);
+        for slave in broker.slaves().0 {
+            let acked = slave.reported.unwrap_or(0);
             info.in_sync_slave_nums += i32::from(slave.in_sync);
             info.ha_connection_info.push(HaConnectionInfo {
                 addr: slave.addr.to_string(),
                 diff: end.saturating_sub(acked) as i64,
                 in_sync: slave.in_sync,
                 slave_ack_offset: acked as i64,
-                transfer_from_where: slave.progress.sent as i64,
-                transferred_byte_in_second: slave.progress.bytes_per_second as i64,
+                transfer_from_where: slave.sent as i64,
+                transferred_byte_in_second: slave.bytes_per_second as i64,
             });
         }
     }

@@ -32,7 +32,6 @@ mod offset;
 mod pop;
 mod pull;
 mod query;
-mod raft_durability;
 mod recall;
 mod retries;
 mod runtime;
@@ -62,7 +61,7 @@ use crate::broker::Broker;
 use crate::broker::denied::is_send;
 use crate::broker::scheduled_tasks::note_outage;
 use crate::error::RequestError;
-use crate::replica_set::Quorum;
+use crate::replication::Admission;
 use crate::role::Role;
 use crate::tables::{METADATA_POSITION_FIELD, REWIND_POSITION_FIELD};
 use context::{RequestContext, reply};
@@ -147,8 +146,11 @@ fn serve(
     if is_fenced && row.share == RateLimitClass::Exempt {
         note_outage(broker, now);
     }
-    if is_fenced && broker.lacks_lease() {
-        return ServiceOutcome::Reply(durability::no_lease(broker));
+    if is_fenced
+        && let Err(refusal) = broker.replication.admit(broker, Admission::Change)
+        && broker.is_master()
+    {
+        return ServiceOutcome::Reply(refusal.response());
     }
     let call = &RequestContext { broker, peer, code, now, is_in_flight: false };
     if row.is_admin_change() && matches!(broker.role(), Role::Slave(_)) {
@@ -224,10 +226,7 @@ fn serve_as_master(
         Some(in_flight) if request.is_one_way() || leads() => {
             let call = &RequestContext { is_in_flight: true, ..*call };
             let is_forwarded = row.agrees.is_of_tables() && forwarded::is_forwarded(&request);
-            let mut outcome = match broker.replica_set.quorum {
-                Quorum::Majority => raft_durability::serve(call, row, request),
-                Quorum::Slaves | Quorum::SyncStateSet => run(call, row, request),
-            };
+            let mut outcome = run(call, row, request);
             if is_forwarded {
                 outcome = with_position(broker.clone(), row, outcome);
             }

@@ -23,7 +23,6 @@ use crate::error::RequestError;
 use crate::group_queue::GroupQueue;
 use crate::lite;
 use crate::pop::resume::ResumeMarker;
-use crate::replica_set::Quorum;
 
 /// A group's offset. For a group without one, [`start_offsets`] finds the start, or the client decides.
 pub(crate) fn query(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
@@ -119,7 +118,7 @@ fn commit(
         broker.tables.offsets.commit(key.into(), commit_offset, now);
     }
     broker.scheduler().wake_to_save_offsets(now);
-    if !goes_back || broker.replica_set.quorum == Quorum::Majority {
+    if !goes_back || !broker.replica_set.flushes_rewinds {
         return Ok(reply(Ok(Command::success())));
     }
     Ok(call.blocking(move |broker| {

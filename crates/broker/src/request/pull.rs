@@ -32,7 +32,7 @@ use crate::filter::{MessageFilter, SubscriptionTooLong};
 use crate::group_queue::GroupQueue;
 use crate::long_poll::{LongPoll, PollOwner, PullPosition, WakeReason};
 use crate::oneshot::oneshot;
-use crate::replica_set::Quorum;
+use crate::replication::Wait;
 use crate::runtime::ScheduledTaskKind;
 use crate::stats::Traffic;
 use crate::suspended::SuspendedRequest;
@@ -391,19 +391,15 @@ fn if_still_master(
     moved: Command,
     now: Millis,
 ) -> ServiceOutcome {
-    if broker.lacks_lease() || broker.metadata_log().has_lost_leadership() {
-        return nothing_yet(broker, &pull, STALE_SLAVE_RETRY_DELAY_MS, now);
-    }
-    if broker.replica_set.quorum != Quorum::Majority {
-        return ServiceOutcome::Reply(moved);
-    }
-    let Some(epoch) = broker.store.epoch() else {
-        return nothing_yet(broker, &pull, STALE_SLAVE_RETRY_DELAY_MS, now);
+    let leads = match broker.confirm_master() {
+        Wait::Ready(true) => return ServiceOutcome::Reply(moved),
+        Wait::Ready(false) => return nothing_yet(broker, &pull, STALE_SLAVE_RETRY_DELAY_MS, now),
+        Wait::Later(leads) => leads,
     };
-    let (leads, broker) = (broker.store.confirm_leadership(epoch), broker.clone());
+    let broker = broker.clone();
     ServiceOutcome::Later(Box::pin(async move {
         match select(leads, broker.clock.sleep(COMMIT_TIMEOUT_MS)).await {
-            Either::Left((Ok(()), _)) => moved,
+            Either::Left((true, _)) => moved,
             _ => nothing(&broker, &pull, broker.clock.now()),
         }
     }))

@@ -30,6 +30,7 @@ use crate::broker::transactions::RESERVED_PROPERTY_BYTES;
 use crate::client::sender;
 use crate::error::{RequestError, topic_text};
 use crate::lite;
+use crate::replication::Admission;
 use crate::role::Role;
 use crate::stats::{DELAY_SECONDS_BUCKETS, Traffic};
 use crate::topic_table::{
@@ -240,7 +241,7 @@ impl SendRequest<'_> {
                 Role::Neither(_) => return Err(RequestError::NoMaster),
             }
         }
-        self.broker.durability().check_copies(settings)?;
+        self.broker.replication.admit(self.broker, Admission::Message(settings))?;
         self.broker.store.check_space_for_send()?;
         // Java: only ordered topics are refused. Name servers hide the queues of such a broker from
         // producers, so any other sender has an old route.

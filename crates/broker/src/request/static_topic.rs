@@ -202,13 +202,17 @@ impl LogicalQueueRequest<'_> {
     }
 
     /// Java: the offset in the newest item that has one.
-    fn query_offset(&self, mut request: Command) -> ServiceOutcome {
+    fn query_offset(&self, request: Command) -> ServiceOutcome {
         if let [item] = self.items {
             let of = item.clone();
             return self.send_to_item(item, request, move |answer| {
                 with_offset(answer, |offset| of.logical(offset))
             });
         }
+        durability::serve_with(self.call, self.row, request, |request| self.query_items(request))
+    }
+
+    fn query_items(&self, mut request: Command) -> ServiceOutcome {
         let group = request.fields.get("consumerGroup").unwrap_or_default().to_owned();
         request.fields.set("setZeroIfNotFound", "false");
         let broker = self.call.broker.clone();

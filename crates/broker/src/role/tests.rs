@@ -103,16 +103,9 @@ fn only_a_connected_slave_can_name_the_client_of_a_request() {
         test.dispatch();
         test.stored("T", 0).last().expect("it is stored").born_host
     };
-    let copies = skua_ha::ReplicaProgress { requested: Some(0), ..Default::default() };
-    let elsewhere = test.broker.replicas.connected(([10, 0, 0, 2], 4000).into(), test.now);
-    elsewhere.update(copies);
     assert_eq!(born_host(), own, "anybody can write a remark");
-    let slave = test.broker.replicas.connected((own.ip(), 4000).into(), test.now);
-    assert_eq!(born_host(), own, "it has only opened a connection");
-    slave.update(copies);
+    test.asked.has_replica.store(true, Ordering::SeqCst);
     assert_eq!(born_host(), claimed);
-    drop(slave);
-    assert_eq!(born_host(), own);
 }
 
 #[test]
@@ -140,23 +133,6 @@ fn without_a_master_sends_are_refused_as_javas_raft_log_does() {
     let answer = test.call(message(&test, ""));
     assert_eq!(answer.code, ResponseCode::ServiceNotAvailable as i32);
     assert_eq!(test.broker.registration().header.broker_id, 2);
-}
-
-#[test]
-fn a_send_that_waits_for_a_slave_is_not_safe_when_the_master_loses_its_role() {
-    let test = TestBroker::with("brokerRole=SYNC_MASTER\ninSyncReplicas=2\n");
-    test.create_topic(TopicConfig::new("T", 1, 6));
-    let replica = test.broker.replicas.connected(([10, 0, 0, 2], 4000).into(), test.now);
-    let Err(waiting) = test.start(&test.peer, message(&test, "")) else { panic!("no copy yet") };
-    test.broker.demote(1);
-    let held = Some(test.store.appended().0);
-    replica.update(skua_ha::ReplicaProgress {
-        acked: held,
-        reported: held,
-        requested: Some(0),
-        ..skua_ha::ReplicaProgress::default()
-    });
-    assert_eq!(ready(waiting).code, ResponseCode::FlushSlaveTimeout as i32);
 }
 
 #[test]

@@ -5,14 +5,17 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock, Weak};
 use std::task::{Context, Poll, Waker};
 
-use skua_broker::{Broker, BrokerOptions, BrokerRuntime, RpcError, ScheduledTaskKind};
+use skua_broker::{
+    Admission, Broker, BrokerOptions, BrokerRuntime, Commit, LogTransition, Replication,
+    ReplicationError, RpcError, ScheduledTaskKind, Wait,
+};
 use skua_config::{Environment, Properties, ServerRole, Settings};
 use skua_protocol::body::RouteData;
 use skua_protocol::request::{HandOver, HandOverResponse, RaftControl, TakeOver, TakeOverResponse};
 use skua_protocol::service::{BoxFuture, ConnectionId, Peer, PeerError, Service, ServiceOutcome};
 use skua_protocol::{Command, Millis};
 use skua_store::disk::SimDisk;
-use skua_store::{FileSize, IndexOptions, Store, StoreOptions, TimerOptions};
+use skua_store::{Epoch, FileSize, IndexOptions, Store, StoreOptions, TimerOptions};
 
 pub const NAME: &str = "broker-a";
 /// The time at which the broker starts.
@@ -115,6 +118,28 @@ pub fn ready<T: Send + 'static>(value: T) -> BoxFuture<T> {
 /// A machine without other brokers.
 struct Alone;
 
+impl Replication for Alone {
+    fn epoch(&self) -> Option<Epoch> {
+        Some(Epoch::default())
+    }
+
+    fn admit(&self, _: &Broker, _: Admission<'_>) -> Result<(), ReplicationError> {
+        Ok(())
+    }
+
+    fn commit(&self, broker: &Arc<Broker>, commit: Commit, response: Command) -> Wait<Command> {
+        Wait::Ready(commit.log_tables(broker, false).map_or_else(|it| it.response(), |_| response))
+    }
+
+    fn confirm(&self, _: Epoch) -> Wait<bool> {
+        Wait::Ready(true)
+    }
+
+    fn transition(&self, _: LogTransition) -> Option<Epoch> {
+        None
+    }
+}
+
 impl BrokerRuntime for Alone {
     fn now(&self) -> Millis {
         Millis(0)
@@ -196,7 +221,7 @@ fn open(disk: &SimDisk, keys: &str, now: Millis) -> (Arc<Broker>, Arc<Store>) {
         store: store.clone(),
         tiered: None,
         runtime: Arc::new(Alone),
-        replicas: skua_ha::Replicas::new(1 << 28),
+        replication: Arc::new(Alone),
         address: ([10, 0, 0, 2], 10_911).into(),
         broker_addr: "10.0.0.2:10911".to_owned(),
         ha_address: "10.0.0.2:10912".to_owned(),

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -40,6 +40,8 @@ pub(crate) struct EpochLog {
     links: AtomicU64,
     /// When the lease of the last epoch that this broker has led ends, by [`now`](Self::now).
     lease_ends: AtomicI64,
+    /// The size of the sync-state set, which sends read without a lock.
+    pub members: AtomicUsize,
     started: Instant,
     /// Counts the calls of [`confirm_master`](Self::confirm_master).
     questions: AtomicU64,
@@ -86,6 +88,7 @@ impl EpochLog {
             links: AtomicU64::new(0),
             lease_ends: AtomicI64::new(0),
             questions: AtomicU64::new(0),
+            members: AtomicUsize::new(0),
             started: runtime.instant(),
         };
         log.save(log.epochs()).with_context(|| log.path.display().to_string())?;

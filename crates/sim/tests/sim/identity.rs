@@ -222,7 +222,7 @@ fn is_copied(one: &Machine, other: &Machine) -> bool {
     let counts = |master: &Machine, slave: &Machine| {
         let slaves = master.running().map(|running| running.broker.slaves().0).unwrap_or_default();
         let mut copies = slaves.iter().filter(|it| it.addr.ip() == slave.host.ip);
-        is_master(master) && copies.any(|it| it.progress.acked == end(master))
+        is_master(master) && copies.any(|it| it.acked == end(master))
     };
     end(one) == end(other) && (counts(one, other) || counts(other, one))
 }

@@ -555,9 +555,9 @@ impl BrokerMetricsSource {
         for slave in &slaves {
             let addr = slave.addr.to_string();
             let labels = [cluster, node_type, node_id, ("slave", addr.as_str())];
-            let held = slave.progress.reported.unwrap_or(0);
+            let held = slave.reported.unwrap_or(0);
             behind.add(labels, end.saturating_sub(held));
-            lag.add(labels, slave.progress.lag_ms);
+            lag.add(labels, slave.lag_ms);
         }
         vec![
             MetricFamily::of(metric::REPLICATION_SLAVES).with(node, slaves.len()),

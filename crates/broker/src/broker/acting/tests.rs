@@ -162,13 +162,12 @@ fn a_message_is_sent_until_a_master_has_it_and_a_frozen_master_does_not_repeat_i
 
 #[test]
 fn the_master_repeats_a_message_that_the_other_master_could_not_make_safe() {
-    let mut world = World::new("brokerRole=SYNC_MASTER\n");
+    let mut world = World::new("");
+    *lock(&world.other.replication.copy_error) = Some(crate::CopyError::NoSlave);
     world.master.send("T", 0, LEVEL, "level");
     world.replicate();
     (0..3).for_each(|_| world.act_after(5000));
     world.master_returns();
-    // As if the other master's slave had come back.
-    world.other.store.show_until(None);
     assert_eq!([bodies(&world.other, "T"), bodies(&world.master, "T")], ["level", "level"]);
 }
 

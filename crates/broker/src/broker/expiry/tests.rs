@@ -293,9 +293,10 @@ fn each_failed_send_is_counted_once_by_its_reason() {
         ("", "TBW102", "", SendFailure::IllegalMessage),
         ("", HALF_TOPIC, "x", SendFailure::NoPermission),
         ("brokerId=1\nbrokerRole=SLAVE", "TBW102", "x", SendFailure::NotMaster),
-        ("brokerRole=SYNC_MASTER", "TBW102", "x", SendFailure::SlaveNotAvailable),
+        ("", "TBW102", "x", SendFailure::SlaveNotAvailable),
     ] {
         let test = TestBroker::with(conf);
+        *lock(&test.replication.copy_error) = Some(crate::CopyError::NoSlave);
         let answer = test.send(topic, 0, "", body);
         assert_eq!(answer.fields.get("failedBecause"), None);
         let mut counts = test.broker.metrics(test.now, drop).sends_failed;

@@ -28,10 +28,6 @@ fn delete() -> Command {
 
 fn elect(at: &TestBroker, epoch: i64) {
     agree(&at.store);
-    #[allow(clippy::disallowed_methods, reason = "the test acts as the node")]
-    if at.store.is_controlled() {
-        at.broker.set_sync_state(2);
-    }
     lead(at, epoch);
 }
 
@@ -188,7 +184,7 @@ fn a_topic_stays_if_a_java_master_has_used_it_since_its_deletion_started() {
 fn a_master_without_a_lease_deletes_no_topic() {
     let (master, _) = pair(CONTROLLED);
     for has_lease in [false, true] {
-        master.asked.lacks_lease.store(!has_lease, std::sync::atomic::Ordering::SeqCst);
+        master.replication.lacks_lease.store(!has_lease, std::sync::atomic::Ordering::SeqCst);
         assert_eq!(agreed(&master, delete()).code == 0, has_lease);
         assert_eq!(master.broker.tables.topics.contains("T"), !has_lease);
         let changes = master.broker.audit_log.newest(9).expect("the disk works");

@@ -209,11 +209,11 @@ fn rules(shared: &ElectorState) -> SyncStateOptions {
     }
 }
 
-/// Applies changed keys, and tells the broker the size of the sync-state set.
+/// Applies changed keys, and publishes the size of the sync-state set.
 pub(super) fn publish_state(shared: &ElectorState) {
     shared.parts.log.with_set(|set, _| {
         set.rules = rules(shared);
-        shared.parts.broker.set_sync_state(set.members().len());
+        shared.parts.log.members.store(set.members().len(), Ordering::Relaxed);
     });
 }
 

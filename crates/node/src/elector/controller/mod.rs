@@ -7,6 +7,7 @@
 mod controllers;
 mod identity;
 mod master;
+pub(super) mod replication;
 mod requests;
 mod roles;
 

@@ -10,6 +10,7 @@ mod member;
 mod net;
 mod peer_queue;
 pub(crate) mod peers;
+pub(super) mod replication;
 mod roles;
 mod same_group;
 

@@ -137,7 +137,7 @@ fn clocks_are_apart(ahead_ms: i64) {
         slave.crash();
         master.wait_followed();
         master.send_many(TOPIC, 20, 2000);
-        let lag_ms = master.inside().broker.slaves().0[0].progress.lag_ms;
+        let lag_ms = master.inside().broker.slaves().0[0].lag_ms;
         assert!((0..60_000).contains(&lag_ms), "the lag depends on the clocks: {lag_ms}");
         assert_eq!(master.table(Code::GetBrokerHaStatus)["inSyncSlaveNums"], 1);
 
