@@ -23,7 +23,7 @@ use skua_protocol::service::{BoxFuture, Peer, Service, ServiceOutcome};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
 use skua_store::disk::{CrashKind, SimDisk};
-use skua_store::{Store, StoreOptions};
+use skua_store::{Store, StoreControl, StoreOptions};
 
 use crate::broker::{Broker, BrokerOptions};
 use crate::delay;
@@ -180,7 +180,7 @@ impl BrokerRuntime for TestRuntime {
 
 pub(crate) struct TestBroker {
     pub broker: Arc<Broker>,
-    pub store: Arc<Store>,
+    pub store: StoreControl,
     pub disk: SimDisk,
     pub peer: Arc<TestPeer>,
     pub asked: Arc<TestRuntime>,
@@ -247,7 +247,7 @@ impl TestBroker {
                 broker.on_arrival(arrivals);
             }
         }));
-        let store = Arc::new(store);
+        let store = StoreControl::new(store);
         let asked = Arc::new(TestRuntime {
             registrations: AtomicU64::new(0),
             has_replica: AtomicBool::new(false),
@@ -265,7 +265,7 @@ impl TestBroker {
                 replica_set: crate::ReplicaSetOptions::of(&settings),
                 takes_files: false,
                 settings: Arc::new(settings),
-                store: store.clone(),
+                store: store.shared(),
                 tiered: None,
                 runtime: asked.clone(),
                 replication: replication.clone(),

@@ -13,7 +13,7 @@ use skua_ha::Replicas;
 use skua_protocol::Millis;
 use skua_raft::RaftOptions;
 use skua_remoting::ServerCheck;
-use skua_store::{Store, WorkerStep, check_start, check_tables};
+use skua_store::{StoreControl, WorkerStep, check_start, check_tables};
 use tokio::sync::watch;
 
 use crate::acting::ActingMasterTasks;
@@ -67,7 +67,7 @@ pub struct ServingContext<'a> {
 /// A running broker, without its ports for clients.
 pub struct BrokerNode {
     broker: Arc<Broker>,
-    store: Arc<Store>,
+    store: StoreControl,
     role: Arc<RoleChanger>,
     outbound: Arc<OutboundCalls>,
     registrar: Registrar,
@@ -101,8 +101,9 @@ impl BrokerNode {
         }
         let settings = Arc::new(settings);
         let is_slave = settings.store.broker_role == BrokerRole::Slave && group.is_none();
-        let OpenedStore { store, name_servers, copies, replica_set, may_be_javas, run } =
+        let OpenedStore { control, name_servers, copies, replica_set, may_be_javas, run } =
             open_store(runtime, &settings, group.as_mut(), &address).await?;
+        let store = control.shared();
 
         // Otherwise the next start would take this one for a crash.
         let close = |_: &anyhow::Error| {
@@ -175,11 +176,11 @@ impl BrokerNode {
             tiered::check_folder(tiered, &settings).inspect_err(close)?;
         }
         if lacks.is_some() {
-            store.become_replica();
+            control.become_replica();
             store.set_timer_delivers(false);
         }
         let epoch_log =
-            store.is_controlled().then(|| EpochLog::open(runtime, store.clone(), &settings));
+            store.is_controlled().then(|| EpochLog::open(runtime, control.clone(), &settings));
         let epoch_log = epoch_log.transpose()?;
         let cluster = settings.broker.broker_cluster_name.clone();
         let replicas =
@@ -197,7 +198,7 @@ impl BrokerNode {
             ),
             client: client.clone(),
             replicas: replicas.clone(),
-            replication: elector::replication(store.clone(), replicas.clone(), epoch_log.clone()),
+            replication: elector::replication(control.clone(), replicas.clone(), epoch_log.clone()),
             role: Default::default(),
             switch: Default::default(),
             group: Default::default(),
@@ -224,9 +225,9 @@ impl BrokerNode {
         if group.is_some() && may_be_javas && has_records && !broker.has_tables_from_log() {
             // This log founds the group. The other members copy only the log, and each of them may be
             // the first leader.
-            store.open_appends();
+            control.open_appends();
             broker.log_tables_of_files(last_run.succession(), runtime.now())?;
-            store.close_appends();
+            control.close_appends();
         }
         let role = RoleChanger::new(
             runtime.clone(),
@@ -257,7 +258,7 @@ impl BrokerNode {
 
         let raft = match group {
             Some(group) => {
-                match RaftElector::start(runtime, group, &role, &store, &settings, &auth).await {
+                match RaftElector::start(runtime, group, &role, &control, &settings, &auth).await {
                     Ok(raft) => Some(raft),
                     Err(error) => {
                         return Err(
@@ -360,7 +361,7 @@ impl BrokerNode {
         let registrar = Registrar::start(parts, name_servers, online);
         let node = Self {
             broker,
-            store,
+            store: control,
             role,
             outbound,
             registrar,
@@ -380,7 +381,7 @@ impl BrokerNode {
         &self.broker
     }
 
-    pub fn store(&self) -> &Arc<Store> {
+    pub fn store(&self) -> &StoreControl {
         &self.store
     }
 
@@ -476,7 +477,7 @@ impl BrokerNode {
 }
 
 struct OpenedStore {
-    store: Arc<Store>,
+    control: StoreControl,
     name_servers: NameServers,
     copies: Arc<RepairPeers>,
     /// `None` in a Raft group.
@@ -529,11 +530,11 @@ async fn open_store(
         }
         opened => opened,
     };
-    let store = Arc::new(store.with_context(cannot_open)?);
+    let control = StoreControl::new(store.with_context(cannot_open)?);
     if ends_at.is_some() {
         refill::truncation_done(disk, &root)?;
     }
-    Ok(OpenedStore { store, name_servers, copies, replica_set, may_be_javas, run })
+    Ok(OpenedStore { control, name_servers, copies, replica_set, may_be_javas, run })
 }
 
 /// Runs one kind of the broker's timed work at each of its deadlines, and when the broker asks for it.

@@ -15,13 +15,12 @@ mod space;
 mod suspect;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 
 use raft::eraftpb::{Message, MessageType};
 use raft::{RawNode, StateRole};
 use skua_protocol::blocking::block_in_place;
 use skua_protocol::{Millis, PhysicalOffset};
-use skua_store::Store;
+use skua_store::StoreControl;
 
 use crate::cold_read::{ColdReader, LogRead, ReadPurpose};
 use crate::error::GroupError;
@@ -80,7 +79,7 @@ struct MessagesAfterSync {
 /// One member of the group. The documentation of the crate shows how to use it.
 pub struct RaftNode {
     options: RaftOptions,
-    store: Arc<Store>,
+    store: StoreControl,
     log: SharedLog,
     node: RawNode<SharedLog>,
     effects: VecDeque<RaftEffect>,
@@ -144,7 +143,7 @@ impl RaftNode {
 
     /// The reader that carries out [`RaftEffect::Read`].
     pub fn reader(&self) -> ColdReader {
-        ColdReader { store: Arc::clone(&self.store) }
+        ColdReader { store: self.store.shared() }
     }
 
     /// Tells the group that the read with this number has finished.

@@ -7,7 +7,7 @@
 //! ```text
 //! let LogHint { confirmed, void_from, .. } = skua_raft::log_hint(disk.clone(), &options)?;
 //! let store = StoreOptions { confirmed: Some(confirmed), void_from, .. };
-//! let store = Arc::new(Store::open(store, ..)?);
+//! let store = StoreControl::new(Store::open(store, ..)?);
 //! let mut group = Group::open(options, disk, store, now)?;
 //! store.on_round(wake the owner);                // which then calls group.log_grew()
 //! loop {

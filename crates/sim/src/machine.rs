@@ -21,7 +21,7 @@ use skua_node::{
 use skua_protocol::{Command, Millis, QueueId};
 use skua_proxy::ProxyNode;
 use skua_store::disk::{CrashKind, DiskFaults, SimDisk, SyncStall};
-use skua_store::{Disk, Store};
+use skua_store::{Disk, Store, StoreControl};
 
 use crate::damage::FileDamage;
 use crate::disk::CallFault;
@@ -81,7 +81,7 @@ pub(crate) fn port_of(role: ServerRole) -> u16 {
 #[derive(Clone)]
 pub struct RunningBroker {
     pub broker: Arc<Broker>,
-    pub store: Arc<Store>,
+    pub store: StoreControl,
     pub readiness: Readiness,
 }
 

@@ -73,6 +73,7 @@ pub use signal::{WorkerStep, run_steps};
 pub use skua_protocol::names::SCHEDULE_TOPIC;
 pub use start_check::{check_start, check_tables};
 pub use store::append::{AppendReceipt, note_appends};
+pub use store::control::StoreControl;
 pub use store::read::{
     BitMapFilter, ExtraFilters, ReadLimits, ReadResult, ReadStatus, RecordFilter,
 };

@@ -222,7 +222,7 @@ pub struct StoreOptions {
     /// Size of the index files; `None` for a store without an index (`messageIndexEnable`).
     pub index: Option<IndexOptions>,
     /// The log is a copy of another broker's log. The store accepts only copies of its records,
-    /// until [`Store::become_primary`](crate::Store::become_primary).
+    /// until [`StoreControl::become_primary`](crate::StoreControl::become_primary).
     pub is_copy: bool,
     /// Options of the timer; `None` for a store without timer messages (`timerWheelEnable`).
     pub timer: Option<TimerOptions>,

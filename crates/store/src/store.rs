@@ -2,6 +2,7 @@
 
 pub(crate) mod append;
 mod compaction;
+pub(crate) mod control;
 mod dispatch_thread;
 mod flush_thread;
 mod index_thread;

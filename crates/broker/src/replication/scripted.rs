@@ -8,7 +8,7 @@ use skua_config::FlushDiskType;
 use skua_protocol::ResponseCode;
 use skua_protocol::body::TopicConfig;
 use skua_protocol::sync::lock;
-use skua_store::Store;
+use skua_store::StoreControl;
 
 use super::*;
 use crate::oneshot::oneshot;
@@ -16,7 +16,7 @@ use crate::test_broker::{TestBroker, poll, ready};
 use crate::{COMMIT_TIMEOUT_MS, ReplicaSetOptions};
 
 pub(crate) struct ScriptedReplication {
-    store: Arc<Store>,
+    store: StoreControl,
     has_epochs: bool,
     /// The test opens the log and confirms the leadership, and tables are logged in rounds.
     is_group: bool,
@@ -28,7 +28,7 @@ pub(crate) struct ScriptedReplication {
 }
 
 impl ScriptedReplication {
-    pub(crate) fn new(store: Arc<Store>, settings: &Settings) -> Arc<Self> {
+    pub(crate) fn new(store: StoreControl, settings: &Settings) -> Arc<Self> {
         Arc::new(Self {
             store,
             has_epochs: ReplicaSetOptions::of(settings).has_elections,

@@ -9,7 +9,7 @@ use crate::broker::Broker;
 use crate::error::RequestError;
 
 /// The body of a lock request, if it can be read.
-pub(super) fn asks(request: &Command) -> Option<LockBatch> {
+fn asks(request: &Command) -> Option<LockBatch> {
     json::from_slice(&request.body).ok()
 }
 

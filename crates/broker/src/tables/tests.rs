@@ -13,7 +13,7 @@ use skua_protocol::request::{
     AckMessage, DeleteTopicInBroker, PopMessage, QueryConsumerOffset, UpdateConsumerOffset,
 };
 use skua_protocol::{Command, RequestCode, ResponseCode, names};
-use skua_store::Store;
+use skua_store::StoreControl;
 
 use super::simulation::make_topic;
 use super::*;
@@ -25,7 +25,7 @@ use crate::test_broker::{TestBroker, poll, ready};
 
 const MEMBER: &str = "enableDLegerCommitLog=true\ndLegerPeers=n0-h:1\ndLegerSelfId=n0\n";
 
-fn agree(store: &Store) {
+fn agree(store: &StoreControl) {
     store.confirm(store.appended());
     store.complete_leadership_checks(store.leadership_checks());
     while store.dispatch() > 0 {}

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use anyhow::Context;
 use skua_config::Settings;
 use skua_controller::ControllerLog;
-use skua_store::{Store, check_start};
+use skua_store::{Store, StoreControl, check_start};
 
 use crate::elector::raft::{self, RaftElector, peers};
 use crate::peer_auth::PeerAuth;
@@ -51,7 +51,8 @@ impl ControllerNode {
         }
         raft::prepare_store(runtime, &group, &mut options)?;
         let open = |runtime: &Runtime| Store::open(options, runtime.disk().clone(), runtime.now());
-        let store = Arc::new(runtime.spawn_blocking(open).await?.with_context(cannot_open)?);
+        let store =
+            StoreControl::new(runtime.spawn_blocking(open).await?.with_context(cannot_open)?);
         ControllerLog::delete_old_files(&store);
         let raft = RaftElector::of_controller(runtime, group, &store, &settings, auth).await?;
         let threads = runtime.spawn_workers(&store)?;

@@ -11,7 +11,7 @@ use skua_protocol::blocking::block_in_place;
 use skua_protocol::service::{ConnectionId, Peer, Service, ServiceOutcome};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, PhysicalOffset, RequestCode};
-use skua_store::{Epoch, Store};
+use skua_store::{Epoch, StoreControl};
 use tokio::sync::Notify;
 
 use super::counters::ControllerMetrics;
@@ -28,7 +28,7 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_millis(2500);
 
 pub struct ControllerService {
     runtime: Runtime,
-    pub store: Arc<Store>,
+    pub store: StoreControl,
     pub group: Arc<RaftAdmin>,
     pub counters: Mutex<ControllerMetrics>,
     /// Held while the file is written. Taken before `state`.
@@ -81,7 +81,7 @@ impl ControllerService {
     pub(super) fn new(
         runtime: &Runtime,
         settings: Settings,
-        store: Arc<Store>,
+        store: StoreControl,
         group: Arc<RaftAdmin>,
     ) -> Arc<Self> {
         let mut state = ControllerState::default();
@@ -142,7 +142,7 @@ impl ControllerService {
         if !is_due || self.store.dispatched() != self.store.appended() {
             return true;
         }
-        let opened = block_in_place(|| ControllerLog::open(self.store.clone()));
+        let opened = block_in_place(|| ControllerLog::open(self.store.shared()));
         let mut state = lock(&self.state);
         match opened {
             Ok((log, table)) => {

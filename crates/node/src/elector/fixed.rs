@@ -12,7 +12,7 @@ use skua_broker::{
 use skua_config::{BrokerRole, FlushDiskType, Settings};
 use skua_ha::{Replicas, RequiredSlaveAcks};
 use skua_protocol::{Command, PhysicalOffset};
-use skua_store::{Epoch, Store};
+use skua_store::{Epoch, StoreControl};
 
 use super::ElectorReplication;
 
@@ -21,7 +21,7 @@ use super::ElectorReplication;
 const DEFAULT_SYNC_REPLICAS: usize = 2;
 
 pub(super) struct FixedReplication {
-    pub store: Arc<Store>,
+    pub store: StoreControl,
     pub replicas: Arc<Replicas>,
     /// How often this broker has lost the role of master without a handover.
     pub depositions: Arc<AtomicU64>,

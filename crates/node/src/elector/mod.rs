@@ -10,7 +10,7 @@ use std::sync::Arc;
 use skua_broker::Replication;
 use skua_config::Settings;
 use skua_ha::Replicas;
-use skua_store::Store;
+use skua_store::StoreControl;
 
 use crate::replication::EpochLog;
 use controller::replication::SyncStateReplication;
@@ -25,7 +25,7 @@ pub(crate) trait ElectorReplication: Replication {
 
 /// The replication of the mode that the store was opened for.
 pub(crate) fn replication(
-    store: Arc<Store>,
+    store: StoreControl,
     replicas: Arc<Replicas>,
     epoch_log: Option<Arc<EpochLog>>,
 ) -> Arc<dyn ElectorReplication> {

@@ -13,7 +13,7 @@ use skua_config::Settings;
 use skua_ha::{EpochLinkOptions, Epochs, MasterLink, SlaveLink, SyncStateTracker};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset};
-use skua_store::Store;
+use skua_store::StoreControl;
 use tokio::sync::{Notify, watch};
 
 use crate::runtime::{Instant, Runtime};
@@ -23,7 +23,7 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 pub(crate) struct EpochLog {
     runtime: Runtime,
-    store: Arc<Store>,
+    store: StoreControl,
     path: PathBuf,
     epochs: Mutex<Epochs>,
     /// Held while the log is cut or its epochs change. The link that began this may be gone.
@@ -65,7 +65,7 @@ impl EpochLog {
 
     pub(crate) fn open(
         runtime: &Runtime,
-        store: Arc<Store>,
+        store: StoreControl,
         settings: &Settings,
     ) -> anyhow::Result<Arc<Self>> {
         let path = Self::path(settings);

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use raft::{Config, RawNode};
 use skua_protocol::{Millis, PhysicalOffset};
-use skua_store::{Disk, Store};
+use skua_store::{Disk, Store, StoreControl};
 
 use super::lost_store::LostStoreCheck;
 use super::{RaftNode, RaftRole};
@@ -63,7 +63,7 @@ impl RaftNode {
     pub fn open(
         options: RaftOptions,
         disk: Arc<dyn Disk>,
-        store: Arc<Store>,
+        store: StoreControl,
         now: Millis,
     ) -> Result<Self, OpenError> {
         options.check()?;
@@ -94,7 +94,7 @@ impl RaftNode {
         state.incarnation = next_incarnation(previous, now, options.seed);
         let hint = state.committed;
         let mut log = RaftLogStorage {
-            store: Arc::clone(&store),
+            store: store.shared(),
             index,
             changes,
             state,

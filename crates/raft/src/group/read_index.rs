@@ -1,6 +1,6 @@
 //! Confirms with a round of heartbeats that this member still leads. No entry is written.
 //!
-//! Callers ask through the store ([`skua_store::Store::confirm_leadership`]). Only one round is in
+//! Callers ask through the store ([`skua_store::StoreControl::confirm_leadership`]). Only one round is in
 //! progress at a time. It answers everybody who asked before it started. Later questions are
 //! answered together by the next round. If the frames of a round are lost, the next heartbeats
 //! repeat them. A leader that hears no majority loses the leadership, and the store then gives the

@@ -58,7 +58,7 @@ fn filled(seed: u64) -> (Cluster, u64) {
 }
 
 fn store(cluster: &Cluster, id: u64) -> std::sync::Arc<Store> {
-    cluster.nodes[&id].incarnation.as_ref().expect("it lives").store.clone()
+    cluster.nodes[&id].incarnation.as_ref().expect("it lives").store.shared()
 }
 
 #[test]

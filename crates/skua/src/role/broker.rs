@@ -96,7 +96,7 @@ impl BrokerRole {
         let of_servers = self.ports.servers.iter().map(|server| server.metrics().clone());
         Arc::new(BrokerMetricsSource {
             broker: broker.clone(),
-            store: self.node.store().clone(),
+            store: self.node.store().shared(),
             cluster: cluster.clone(),
             name: name.clone(),
             address: self.address.clone(),

@@ -33,43 +33,6 @@ impl Store {
         self.end.flush()
     }
 
-    /// Makes the log a copy of another broker's log: from now on the store refuses own messages and
-    /// accepts copies. Returns the end of the log, after which no own message can be appended any
-    /// more. Has no effect in a group that elects its master, because the group decides this.
-    pub fn become_replica(&self) -> PhysicalOffset {
-        if self.is_controlled() {
-            self.close_appends();
-        }
-        if self.is_raft() { self.appended() } else { PhysicalOffset(self.log.set_copy(true)) }
-    }
-
-    /// Makes the log this broker's own: from now on the store accepts messages and refuses copies.
-    /// Everything in the log must have been dispatched, because queues continue after their last
-    /// entry. Like [`become_replica`](Self::become_replica), has no effect in a group that elects its
-    /// master.
-    pub fn become_primary(&self) {
-        if self.is_controlled() {
-            self.open_appends();
-        } else if !self.is_raft() {
-            let dispatcher = lock(&self.dispatcher);
-            if self.log.is_copy() && dispatcher.position >= self.log.appended() {
-                // A queue that has started again at 0 still has the next offset of the deleted topic.
-                self.queues.loaded().iter().for_each(|queue| queue.reset_next());
-            }
-            self.log.set_copy(false);
-        }
-    }
-
-    /// Undoes [`become_replica`](Self::become_replica) for a log that nobody has changed since then. Records
-    /// need not be confirmed or dispatched, because the queues still have their next offsets.
-    pub fn stay_primary(&self) {
-        if self.is_controlled() {
-            self.log.open_appends(self.log.appended(), || self.watermark.begin());
-        } else {
-            self.become_primary();
-        }
-    }
-
     /// Returns the end of the part of the log that slaves may have. With `SYNC_FLUSH` that is only
     /// what is on the disk.
     pub fn copyable(&self) -> PhysicalOffset {

@@ -66,7 +66,7 @@ impl Store {
         }
     }
 
-    /// Saves whether there is a high watermark, after [`show_until`](Self::show_until) with the same
+    /// Saves whether there is a high watermark, after [`show_until`](crate::StoreControl::show_until) with the same
     /// `held`. If consumers may now get the withheld records, returns the topics of these records.
     pub fn save_high_watermark(&self, held: Option<PhysicalOffset>) -> BTreeSet<String> {
         let SavedWatermark { withheld_from, written, state } = &self.saved_watermark;

@@ -300,7 +300,7 @@ impl TimerMessageStore for Store {
     }
 
     fn epoch(&self) -> Option<Epoch> {
-        Self::epoch(self)
+        self.watermark.epoch()
     }
 
     fn is_confirmed(&self, end: u64, epoch: Option<Epoch>) -> Option<Result<(), LeadershipLost>> {

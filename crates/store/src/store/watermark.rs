@@ -1,14 +1,14 @@
-//! The store as an elected broker uses it: it confirms records, opens and closes the log for
-//! appends, and removes records that were never confirmed.
+//! The store as an elected broker uses it: it waits until records are confirmed, and removes
+//! records that were never confirmed.
 
 use skua_protocol::sync::lock;
 use skua_protocol::{PhysicalOffset, QueueId, QueueOffset};
 
 use super::Store;
-use crate::disk::{BlockingMode, DiskError, DiskResult};
+use crate::disk::{DiskError, DiskResult};
 use crate::error::{FatalStoreError, LeadershipLost, ReplicateError};
 use crate::file_names::is_storable_topic;
-use crate::watermark::{ConfirmFuture, Epoch, LeadershipCheck};
+use crate::watermark::{ConfirmFuture, Epoch};
 
 /// A queue whose messages have all expired, and the queue offset of its next message.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,62 +50,6 @@ impl Store {
         self.watermark.is_controlled()
     }
 
-    /// Like [`confirm`](Self::confirm), for an offset that may lie inside a record or after the end of
-    /// the log, as the offsets of Java's brokers do. The confirmed offset stops at an end that the log
-    /// had during one of these calls. Returns true if it has advanced.
-    pub fn confirm_records(&self, until: PhysicalOffset) -> bool {
-        self.watermark.confirm_records(until.0, || self.end.copyable())
-    }
-
-    /// The high watermark of a master without elections. Readers see no further records than those
-    /// before `held`, which may lie inside a record. With `None` they see all. The caller must call
-    /// [`dispatch_inline`](Self::dispatch_inline) soon if this returns true.
-    pub fn show_until(&self, held: Option<PhysicalOffset>) -> bool {
-        let before = self.watermark.confirmed();
-        let Some(PhysicalOffset(held)) = held else {
-            if before != u64::MAX {
-                self.watermark.hold(None);
-            }
-            return before != u64::MAX;
-        };
-        let end = self.log.appended();
-        if before == u64::MAX {
-            self.watermark.hold(Some(end));
-            return false;
-        }
-        let until = if held >= end { end } else { self.last_record_end(before, held) };
-        if until > before {
-            self.raise_saved_watermark(PhysicalOffset(until));
-            self.watermark.confirm(until);
-        }
-        until > before
-    }
-
-    /// The end of the last record from `from` on that ends at `limit` or earlier.
-    fn last_record_end(&self, mut from: u64, limit: u64) -> u64 {
-        const READ_CHUNK_BYTES: u64 = 256 << 10;
-        const SIZE_FIELD_LEN: usize = 4;
-        let file_size = self.log.file_size();
-        while from < limit {
-            let len =
-                (limit - from).min(file_size - from % file_size).min(READ_CHUNK_BYTES) as usize;
-            let Ok(bytes) = self.log.bytes(from, len, BlockingMode::OnlyForDisk) else { break };
-            let mut at = 0;
-            while let Some(size) = bytes.get(at..).and_then(<[u8]>::first_chunk::<SIZE_FIELD_LEN>) {
-                let size = u32::from_be_bytes(*size) as usize;
-                if size == 0 || from + (at + size) as u64 > limit {
-                    return from + at as u64;
-                }
-                at += size;
-            }
-            if at == 0 {
-                break;
-            }
-            from += at as u64;
-        }
-        from
-    }
-
     /// Makes the dispatch thread look for confirmed records.
     pub fn wake_dispatch(&self) {
         self.end.dispatch_wanted.wake_if_asleep();
@@ -125,7 +69,7 @@ impl Store {
     }
 
     /// Like [`confirmed_when`](Self::confirmed_when), but does not wait: `None` if it is not
-    /// decided yet. `epoch` is what [`epoch`](Self::epoch) returned before the append.
+    /// decided yet. `epoch` is what [`epoch`](crate::StoreControl::epoch) returned before the append.
     ///
     /// For records that the broker writes on its own. Their work is done only when they are
     /// confirmed, because a leader that loses its leadership also loses records that no other
@@ -136,66 +80,6 @@ impl Store {
         epoch: Option<Epoch>,
     ) -> Option<Result<(), LeadershipLost>> {
         self.watermark.is_confirmed(end.0, epoch)
-    }
-
-    /// Advances the confirmed offset to `end`: the group has agreed on everything before it. The
-    /// caller must call [`dispatch_inline`](Self::dispatch_inline) soon, because this wakes no other
-    /// thread.
-    pub fn confirm(&self, end: PhysicalOffset) {
-        if !self.watermark.is_on() || end.0 <= self.watermark.confirmed() {
-            return;
-        }
-        self.watermark.confirm(end.0);
-    }
-
-    /// Opens the log for appends as leader. Returns the new epoch and the offset of the first
-    /// append. Returns `None` if some records are not confirmed or not dispatched yet, because new
-    /// queue offsets follow those in the queues.
-    pub fn open_appends(&self) -> Option<(Epoch, PhysicalOffset)> {
-        let dispatcher = lock(&self.dispatcher);
-        let end = self.log.appended();
-        if dispatcher.position < end || self.watermark.confirmed() < end {
-            return None;
-        }
-        let open = || {
-            for queue in self.queues.loaded() {
-                queue.reset_next();
-            }
-            self.watermark.begin()
-        };
-        Some((self.log.open_appends(end, open)?, PhysicalOffset(end)))
-    }
-
-    /// Refuses appends from now on. When this returns, no append is running and everyone who waited
-    /// for confirmation has an answer.
-    pub fn close_appends(&self) {
-        if self.watermark.is_on() {
-            self.log.close_appends();
-            self.watermark.end();
-        }
-    }
-
-    /// Refuses appends for a while. Everyone who waits for confirmation continues to wait.
-    pub fn pause_appends(&self) {
-        if self.watermark.is_on() {
-            self.log.close_appends();
-        }
-    }
-
-    /// Accepts appends again after [`pause_appends`](Self::pause_appends), in the same epoch.
-    pub fn resume_appends(&self) {
-        self.watermark.in_open_epoch(|epoch| self.log.resume_appends(epoch));
-    }
-
-    /// Returns the current epoch; `None` if appends are closed or there is no watermark.
-    pub fn epoch(&self) -> Option<Epoch> {
-        self.watermark.epoch()
-    }
-
-    /// Returns true unless the watermark is closed for appends. Another reason, such as a full disk, may
-    /// still refuse them.
-    pub fn takes_appends(&self) -> bool {
-        !self.watermark.is_on() || self.epoch().is_some()
     }
 
     /// Deletes the whole log, which then begins empty at `at`, the start of a file. `at` must be
@@ -294,29 +178,5 @@ impl Store {
         let (flushed, end) = (self.end.mark.get(), self.log.appended());
         assert!(flushed <= end, "the truncated log ends at {end}, but {flushed} counts as flushed");
         Ok(())
-    }
-
-    /// Asks the group whether this broker is still its leader in `epoch`. Success means that no
-    /// later leader has answered a request before this call. Returns an error if this broker is no
-    /// longer leader or loses its leadership first. Without a watermark the future is ready at once.
-    pub fn confirm_leadership(&self, epoch: Epoch) -> LeadershipCheck {
-        let check = self.watermark.request_check(epoch);
-        if self.watermark.is_on()
-            && let Some(tell) = self.end.on_round.get()
-        {
-            tell();
-        }
-        check
-    }
-
-    /// Returns how many checks were requested, for the code that asks the group.
-    pub fn leadership_checks(&self) -> u64 {
-        self.watermark.leadership_checks()
-    }
-
-    /// Completes the first `number` checks: this broker was leader after they were requested. Does
-    /// nothing if the epoch has ended.
-    pub fn complete_leadership_checks(&self, number: u64) {
-        self.watermark.complete_checks(number);
     }
 }

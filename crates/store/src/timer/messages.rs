@@ -68,7 +68,7 @@ pub(crate) trait TimerMessageStore {
     /// Returns the end of the log.
     fn appended(&self) -> u64;
 
-    /// Like `Store::epoch`, for `is_confirmed`.
+    /// Like `StoreControl::epoch`, for `is_confirmed`.
     fn epoch(&self) -> Option<Epoch>;
     fn is_confirmed(&self, end: u64, epoch: Option<Epoch>) -> Option<Result<(), LeadershipLost>>;
 

@@ -29,7 +29,7 @@ impl LeadershipChecks {
 }
 
 /// Future that is ready when a majority of the group has confirmed, after this check was requested,
-/// that it knows no later leader. See [`Store::confirm_leadership`](crate::Store::confirm_leadership).
+/// that it knows no later leader. See [`StoreControl::confirm_leadership`](crate::StoreControl::confirm_leadership).
 #[derive(Debug)]
 #[must_use = "futures do nothing unless polled"]
 pub struct LeadershipCheck {

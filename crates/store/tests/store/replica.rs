@@ -1,12 +1,10 @@
 //! A store as a copy of another one: record by record, from the start or from a later file.
 
-use std::sync::Arc;
-
-use crate::common::{NOW, dispatch_all, entries, message, messages, open, small_options};
+use crate::common::{NOW, dispatch_all, entries, message, messages};
 use skua_protocol::record::{PeekedRecord, next};
 use skua_protocol::{PhysicalOffset, QueueId};
 use skua_store::disk::{CrashKind, SimDisk};
-use skua_store::{AppendError, ReplicateError, Store};
+use skua_store::{AppendError, ReplicateError, Store, StoreControl};
 
 /// Returns the records and file ends of the log of `from` from `at` on, each with its offset.
 fn pieces(from: &Store, mut at: u64) -> Vec<(PhysicalOffset, bytes::Bytes)> {
@@ -26,7 +24,11 @@ fn pieces(from: &Store, mut at: u64) -> Vec<(PhysicalOffset, bytes::Bytes)> {
     pieces
 }
 
-fn master(messages: usize) -> Store {
+fn open(disk: &SimDisk) -> StoreControl {
+    StoreControl::new(crate::common::open(disk))
+}
+
+fn master(messages: usize) -> StoreControl {
     let store = open(&SimDisk::new(1));
     for number in 0..messages {
         let body = vec![b'x'; number * 37 % 700];
@@ -37,7 +39,7 @@ fn master(messages: usize) -> Store {
     store
 }
 
-fn copy(from: &Store, to: &Store, at: u64) {
+fn copy(from: &Store, to: &StoreControl, at: u64) {
     to.become_replica();
     for (offset, bytes) in pieces(from, at) {
         to.append_copy(offset, &bytes).expect("copied");
@@ -104,7 +106,7 @@ fn an_empty_store_begins_where_the_masters_log_does_and_stays_so_after_a_crash()
 #[test]
 fn what_does_not_go_on_where_the_log_ends_is_refused() {
     let master = master(20);
-    let slave = Store::open(small_options(), Arc::new(SimDisk::new(4)), NOW).expect("opens");
+    let slave = open(&SimDisk::new(4));
     let pieces = pieces(&master, 0);
     let (first, second) = (&pieces[0], &pieces[1]);
     assert!(matches!(slave.append_copy(first.0, &first.1), Err(ReplicateError::NotSlave)));

@@ -9,11 +9,11 @@ use std::task::{Context, Poll, Wake, Waker};
 use crate::common::{NOW, message, messages, small_options};
 use skua_protocol::{PhysicalOffset, QueueId};
 use skua_store::disk::{CrashKind, SimDisk};
-use skua_store::{AppendError, Store, StoreOptions};
+use skua_store::{AppendError, Store, StoreControl, StoreOptions};
 
-fn open(disk: &SimDisk, confirmed: u64) -> Store {
+fn open(disk: &SimDisk, confirmed: u64) -> StoreControl {
     let options = StoreOptions { confirmed: Some(confirmed), ..small_options() };
-    Store::open(options, Arc::new(disk.clone()), NOW).expect("opens")
+    StoreControl::new(Store::open(options, Arc::new(disk.clone()), NOW).expect("opens"))
 }
 
 fn dispatch(store: &Store) {
@@ -31,7 +31,7 @@ fn readers_see_what_is_confirmed_and_waiters_hear() {
     let store = open(&disk, 0);
     let refused = store.append(&message("TopicA", 0, b"early"), NOW);
     assert!(matches!(refused, Err(AppendError::Copy)));
-    assert!(!store.takes_appends());
+    assert!(store.epoch().is_none());
     let (epoch, begin) = store.open_appends().expect("nothing is behind");
     let one = store.append(&message("TopicA", 0, b"one"), NOW).expect("stored");
     let two = store.append(&message("TopicA", 0, b"two"), NOW).expect("stored");
@@ -204,7 +204,7 @@ fn a_dropped_check_of_leadership_frees_its_task() {
 
 #[test]
 fn a_watermark_inside_a_record_shows_the_records_before_it() {
-    let store = crate::common::open(&SimDisk::new(1));
+    let store = StoreControl::new(crate::common::open(&SimDisk::new(1)));
     store.show_until(Some(PhysicalOffset(0)));
     let ends =
         [(); 5].map(|()| store.append(&message("TopicA", 0, b"x"), NOW).expect("stored").end);

@@ -12,13 +12,13 @@ use skua_broker::{
 use skua_config::{FlushDiskType, Settings};
 use skua_ha::{Replicas, RequiredSlaveAcks};
 use skua_protocol::{Command, PhysicalOffset};
-use skua_store::{Epoch, Store};
+use skua_store::{Epoch, StoreControl};
 
 use crate::elector::ElectorReplication;
 use crate::replication::EpochLog;
 
 pub(crate) struct SyncStateReplication {
-    pub store: Arc<Store>,
+    pub store: StoreControl,
     pub replicas: Arc<Replicas>,
     pub log: Arc<EpochLog>,
 }

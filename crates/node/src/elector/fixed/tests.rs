@@ -16,7 +16,7 @@ use skua_protocol::request::{
 use skua_protocol::service::{BoxFuture, ConnectionId, Peer, PeerError, Service, ServiceOutcome};
 use skua_protocol::{Millis, QueueId, ResponseCode};
 use skua_store::disk::SimDisk;
-use skua_store::{FileSize, StoreOptions};
+use skua_store::{FileSize, Store, StoreOptions};
 
 use super::*;
 
@@ -105,7 +105,7 @@ impl BrokerRuntime for Alone {
 /// A master whose slaves are rows that the test updates.
 struct TestMaster {
     broker: Arc<Broker>,
-    store: Arc<Store>,
+    store: StoreControl,
     replicas: Arc<Replicas>,
     disk: SimDisk,
     now: Millis,
@@ -128,14 +128,15 @@ impl TestMaster {
             timer: None,
             ..StoreOptions::new("/store")
         };
-        let store =
-            Arc::new(Store::open(options, Arc::new(disk.clone()), now).expect("an empty disk"));
+        let store = StoreControl::new(
+            Store::open(options, Arc::new(disk.clone()), now).expect("an empty disk"),
+        );
         let replicas = Replicas::new(settings.store.ha_max_gap_not_in_sync as u64);
         let options = BrokerOptions {
             replica_set: ReplicaSetOptions::of(&settings),
             takes_files: false,
             settings: Arc::new(settings),
-            store: Arc::clone(&store),
+            store: store.shared(),
             tiered: None,
             runtime: Arc::new(Alone),
             replication: crate::elector::replication(store.clone(), replicas.clone(), None),

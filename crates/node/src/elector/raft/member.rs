@@ -17,7 +17,7 @@ use skua_raft::{
     ChangeError, ColdReader, GroupError, LogRead, MembershipChange, PeerId, RaftEffect, RaftNode,
     RaftNodeStatus, RaftRole, is_append_or_heartbeat,
 };
-use skua_store::{Epoch, Store, WorkerStep};
+use skua_store::{Epoch, StoreControl, WorkerStep};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::{oneshot, watch};
 
@@ -54,7 +54,7 @@ struct RaftCore {
 struct SharedRaftState {
     runtime: Runtime,
     core: CombiningLock<RaftCore>,
-    store: Arc<Store>,
+    store: StoreControl,
     net: Arc<PeerNetwork>,
     events: UnboundedSender<RaftEvent>,
     /// Wakes the member's thread when a connection has more work than it should do for others.
@@ -204,7 +204,7 @@ impl RaftDriver {
     pub(crate) fn new(
         runtime: &Runtime,
         group: RaftNode,
-        store: Arc<Store>,
+        store: StoreControl,
         net: Arc<PeerNetwork>,
         roles: watch::Sender<RaftRole>,
         tick: Duration,
@@ -383,7 +383,7 @@ const IDLE_SLEEP: Duration = Duration::from_secs(3600);
 
 fn sync_all(
     runtime: Runtime,
-    store: Arc<Store>,
+    store: StoreControl,
     mut numbers: UnboundedReceiver<u64>,
     events: UnboundedSender<RaftEvent>,
 ) -> WorkerStep {

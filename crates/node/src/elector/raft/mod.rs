@@ -21,7 +21,7 @@ use anyhow::Context;
 use skua_config::Settings;
 use skua_raft::{RaftNode, RaftOptions, RaftRole};
 use skua_remoting::ServerCheck;
-use skua_store::{Store, StoreOptions};
+use skua_store::{StoreControl, StoreOptions};
 use tokio::sync::{Notify, watch};
 
 use crate::peer_auth::PeerAuth;
@@ -50,7 +50,7 @@ pub(crate) fn prepare_store(
 async fn open_member(
     runtime: &Runtime,
     options: RaftOptions,
-    store: &Arc<Store>,
+    store: &StoreControl,
     settings: &Settings,
     address: String,
     auth: &PeerAuth,
@@ -97,7 +97,7 @@ impl RaftElector {
         runtime: &Runtime,
         options: RaftOptions,
         role: &Arc<RoleChanger>,
-        store: &Arc<Store>,
+        store: &StoreControl,
         settings: &Settings,
         auth: &PeerAuth,
     ) -> anyhow::Result<Self> {
@@ -125,7 +125,7 @@ impl RaftElector {
         let replacing = diverged::replace_store(
             runtime.clone(),
             handle.clone(),
-            store.clone(),
+            store.shared(),
             settings,
             syncs,
             restart.clone(),
@@ -140,7 +140,7 @@ impl RaftElector {
     pub(crate) async fn of_controller(
         runtime: &Runtime,
         options: RaftOptions,
-        store: &Arc<Store>,
+        store: &StoreControl,
         settings: &Settings,
         auth: &PeerAuth,
     ) -> anyhow::Result<Self> {

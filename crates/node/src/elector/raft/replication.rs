@@ -10,12 +10,12 @@ use skua_broker::{
 };
 use skua_config::Settings;
 use skua_protocol::Command;
-use skua_store::{Epoch, Store};
+use skua_store::{Epoch, StoreControl};
 
 use crate::elector::ElectorReplication;
 
 pub(crate) struct RaftReplication {
-    pub store: Arc<Store>,
+    pub store: StoreControl,
 }
 
 impl Replication for RaftReplication {

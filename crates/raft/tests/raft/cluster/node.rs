@@ -16,13 +16,13 @@ use skua_raft::{GroupError, LogHint, LogRead, PeerId, RaftNode, RaftOptions, Raf
 use skua_store::disk::{CrashKind, DiskFaults, SimDisk};
 use skua_store::{
     AppendReceipt, ConfirmFuture, FileSize, LeadershipCheck, RepairSource, ReplicaFetchResult,
-    RetentionPolicy, Store, StoreOptions,
+    RetentionPolicy, Store, StoreControl, StoreOptions,
 };
 
 pub(crate) const TOPICS: [&str; 2] = ["TopicA", "TopicB"];
 
 pub(crate) struct Incarnation {
-    pub store: Arc<Store>,
+    pub store: StoreControl,
     pub group: RaftNode,
     pub role: RaftRole,
     /// The number of each requested sync, and when it will be done.
@@ -172,8 +172,8 @@ impl Node {
             let store =
                 StoreOptions { confirmed, void_from, other_copies, ..store_options(expires) };
             let store = Store::open(store, disk.clone(), Millis(now)).map_err(|e| e.to_string())?;
-            let store = Arc::new(store);
-            let group = RaftNode::open(options, disk.clone(), Arc::clone(&store), clock);
+            let store = StoreControl::new(store);
+            let group = RaftNode::open(options, disk.clone(), store.clone(), clock);
             Ok::<_, String>((store, group.map_err(|e| e.to_string())?))
         }));
         self.refusal = None;
@@ -332,10 +332,10 @@ impl Node {
         count: u64,
         closes: bool,
         now: i64,
-    ) -> (Arc<Store>, Vec<Sent>) {
+    ) -> (StoreControl, Vec<Sent>) {
         let disk = Arc::new(self.disk.clone());
         let store = Store::open(store_options(false), disk, Millis(now)).expect("opens");
-        let store = Arc::new(store);
+        let store = StoreControl::new(store);
         let sent = (0..count).map(|number| {
             let len = (number * 37 % 300) as usize;
             let (topic, queue) = ((number % 2) as usize, (number / 2 % 2) as u32);

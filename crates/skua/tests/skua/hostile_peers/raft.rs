@@ -8,7 +8,7 @@ use skua_raft::{
     frame_len, is_append_or_heartbeat, log_hint,
 };
 use skua_store::disk::SimDisk;
-use skua_store::{Store, StoreOptions};
+use skua_store::{Store, StoreControl, StoreOptions};
 
 use super::{START, edit, record, store_options};
 
@@ -16,7 +16,7 @@ const KIND_AT: usize = 5;
 const CRC_AT: usize = FRAME_HEADER_LEN - 4;
 
 /// Starts a member whose store has this many records from before the group.
-fn member(id: u64, records: u32, ms: i64) -> (RaftNode, Arc<Store>) {
+fn member(id: u64, records: u32, ms: i64) -> (RaftNode, StoreControl) {
     let (disk, now) = (Arc::new(SimDisk::new(id)), START.plus(ms));
     if records > 0 {
         let store = Store::open(store_options(), disk.clone(), now).expect("an empty disk");
@@ -30,7 +30,7 @@ fn member(id: u64, records: u32, ms: i64) -> (RaftNode, Arc<Store>) {
     let options = RaftOptions { index_file_slots: 64, tick_ms: 100, ..options };
     let LogHint { confirmed, void_from } = log_hint(disk.clone(), &options).expect("a hint");
     let own = StoreOptions { confirmed: Some(confirmed), void_from, ..store_options() };
-    let store = Arc::new(Store::open(own, disk.clone(), now).expect("a store"));
+    let store = StoreControl::new(Store::open(own, disk.clone(), now).expect("a store"));
     (RaftNode::open(options, disk, store.clone(), now).expect("a member"), store)
 }
 

@@ -16,7 +16,7 @@ use skua_seeds::Random;
 use skua_store::disk::{CrashKind, SimDisk};
 use skua_store::{
     ConsumeQueueEntry, Disk, FileSize, IndexOptions, OpenError, ReadLimits, RepairSource,
-    ReplicaFetchResult, Store, StoreOptions, heal_log,
+    ReplicaFetchResult, Store, StoreControl, StoreOptions, heal_log,
 };
 
 use crate::common::{NOW, message, small_options};
@@ -89,8 +89,9 @@ impl Brokers {
         }
     }
 
-    fn open(&self, nth: usize, options: StoreOptions) -> Result<Arc<Store>, OpenError> {
-        let store = Arc::new(Store::open(options, Arc::new(self.disks[nth].clone()), NOW)?);
+    fn open(&self, nth: usize, options: StoreOptions) -> Result<StoreControl, OpenError> {
+        let store =
+            StoreControl::new(Store::open(options, Arc::new(self.disks[nth].clone()), NOW)?);
         lock(&self.network.stores)[nth] = Arc::downgrade(&store);
         Ok(store)
     }
@@ -107,7 +108,7 @@ fn write(store: &Store, mut random: Random, count: u64, term: u8) {
     while store.dispatch() > 0 {}
 }
 
-fn replicate(from: &Store, to: &Store, commits: bool) {
+fn replicate(from: &Store, to: &StoreControl, commits: bool) {
     while to.appended() < from.appended() {
         let at = to.appended();
         let len = from.appended().0.min((at.0 / FILE + 1) * FILE) - at.0;
