@@ -93,7 +93,7 @@ pub struct Broker {
     pub(crate) replica_set: ReplicaSetOptions,
     pub(crate) replication: Arc<dyn Replication>,
     pub(crate) slave_state: SlaveState,
-    outage: OutageState,
+    pub(crate) outage: OutageState,
     acting: acting::ActingMasterState,
     pub(crate) escaped: Arc<EscapedMessages>,
     pub(crate) system_topics: SystemTopics,

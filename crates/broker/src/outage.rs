@@ -4,6 +4,8 @@
 //! Clients then cannot end transactions, acknowledge messages or renew locks. So timed work must not
 //! take their silence for a failure: it counts no round, gives nothing up and expires nothing. A
 //! broker that is not the master does none of that work.
+//!
+//! Such work needs an [`AcceptingSince`]. `Broker::run_due` has one for it, except in an outage.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -17,6 +19,16 @@ use crate::runtime::ScheduledTaskKind;
 
 /// How often the broker checks whether an outage has ended.
 pub(crate) const CHECK_INTERVAL_MS: i64 = 1000;
+
+/// The broker has refused no answer after this time, so the silence of a client counts from here on.
+#[derive(Clone, Copy)]
+pub(crate) struct AcceptingSince(Millis);
+
+impl AcceptingSince {
+    pub(crate) fn time(self) -> Millis {
+        self.0
+    }
+}
 
 #[derive(Default)]
 pub(crate) struct OutageState {
@@ -50,13 +62,18 @@ impl OutageState {
     }
 
     #[inline]
-    pub(crate) fn is_on(&self) -> bool {
+    fn is_on(&self) -> bool {
         self.is_on.load(Ordering::Acquire)
     }
 
-    /// The last moment at which an answer may have been refused; 0 if there was none.
+    /// `None` during an outage. The time is 0 if there was none.
+    pub(crate) fn accepting_since(&self) -> Option<AcceptingSince> {
+        (!self.is_on()).then(|| AcceptingSince(Millis(self.ended.load(Ordering::Acquire))))
+    }
+
+    /// The last moment at which an answer may have been refused.
     pub(crate) fn last(&self, now: Millis) -> Millis {
-        if self.is_on() { now } else { Millis(self.ended.load(Ordering::Acquire)) }
+        self.accepting_since().map_or(now, AcceptingSince::time)
     }
 }
 
@@ -86,6 +103,29 @@ mod tests {
         assert!(!gets_lock(&test, "two"));
         test.run_after(41_000);
         assert!(gets_lock(&test, "two"));
+    }
+
+    #[test]
+    fn a_lite_subscription_does_not_expire_while_its_renewals_are_refused() {
+        let mut test = TestBroker::with("enableLmq=true\nenableMultiDispatch=true\n");
+        let attributes = [("+message.type".to_owned(), "LITE".to_owned())].into();
+        test.create_topic(TopicConfig { attributes, ..TopicConfig::new("P", 1, 6) });
+        let group = r#"{"groupName":"g","attributes":{"+lite.bind.topic":"P"}}"#;
+        let subscription = r#"{"subscriptionSet":[{"action":"PARTIAL_ADD","clientId":"c",
+            "group":"g","topic":"P","liteTopicSet":["one"],"version":1}]}"#;
+        for (code, body) in [
+            (RequestCode::UpdateAndCreateSubscriptionGroup, group),
+            (RequestCode::LiteSubscriptionCtl, subscription),
+        ] {
+            assert_eq!(test.raw(code as i32, ExtFields::new(), body).code, 0);
+        }
+        for (is_refused, minutes, left) in [(true, 60, 1), (false, 2, 1), (false, 60, 0)] {
+            test.refuse(Refusal::NoLease, is_refused);
+            for _ in 0..minutes {
+                test.run_after(60_000);
+            }
+            assert_eq!(super::lock(&test.broker.lite.clients).subscriptions(), left);
+        }
     }
 
     #[test]

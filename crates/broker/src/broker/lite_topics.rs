@@ -20,7 +20,7 @@ use crate::lite::{
     LITE_QUEUE_ID, LiteTopicState, bound_topic, expiration, is_parent, is_wildcard, lite_of,
     parent_of, prefix_of,
 };
-use crate::outage::OutageState;
+use crate::outage::AcceptingSince;
 use crate::pop::polls::ANY_QUEUE_ID;
 use crate::role::RoleState;
 use crate::runtime::ScheduledTaskKind;
@@ -47,7 +47,6 @@ pub(crate) trait LiteDeleter {
 /// Gives the messages of lite topics to their subscribers, and finds expired lite topics.
 pub(crate) struct LiteTopics<'a> {
     pub(super) lite: &'a LiteTopicState,
-    pub(super) outage: &'a OutageState,
     pub(super) messages: MessageReader<'a>,
     pub(super) store: &'a Store,
     pub(super) tables: &'a MetadataTables,
@@ -210,18 +209,28 @@ impl LiteTopics<'_> {
         self.with_lite(now, |clients, at| clients.dispatch(Some(group), queue, None, at));
     }
 
-    pub(crate) fn run_lite(&self, now: Millis) -> Option<Millis> {
+    pub(crate) fn run_lite(
+        &self,
+        accepting: Option<AcceptingSince>,
+        now: Millis,
+    ) -> Option<Millis> {
         let (free, release) = self.lite.orders.run_due(now);
         for GroupQueue { topic: queue, group, .. } in free {
             self.lite_is_free(&queue, &group, now);
         }
+        let renewable_since = accepting.map_or(now, AcceptingSince::time);
         // Timed work returns its next time. A wake-up of its own thread would run it again at once.
-        let (_, due) = self.change_clients(now, |clients, at| clients.run_due(at));
+        let (_, due) = self.change_clients(now, |clients, at| clients.run_due(renewable_since, at));
         earlier(release, due)
     }
 
     /// Deletes expired lite topics (Java: `LiteLifecycleManager`).
-    pub(super) fn expire_due(&self, deleter: &impl LiteDeleter, now: Millis) -> Option<Millis> {
+    pub(super) fn expire_due(
+        &self,
+        deleter: &impl LiteDeleter,
+        since: AcceptingSince,
+        now: Millis,
+    ) -> Option<Millis> {
         let settings = self.settings.load();
         let ttl_ms = settings.broker.min_lite_ttl;
         if !settings.store.enable_lmq || self.role.is_slave() {
@@ -230,10 +239,7 @@ impl LiteTopics<'_> {
         let interval_ms = settings.broker.lite_ttl_check_interval.max(1_000);
         let due = Millis(self.lite.expiry_due.load(Ordering::Relaxed));
         // Nobody could use a lite topic before the start, or during an outage.
-        if self.outage.is_on() {
-            return Some(now.plus(interval_ms));
-        }
-        let usable_since = self.clock.started.max(self.outage.last(now));
+        let usable_since = self.clock.started.max(since.time());
         for (at, interval_ms) in [(usable_since.plus(ttl_ms), ttl_ms), (due, interval_ms)] {
             if !is_due(at, interval_ms, now) {
                 return Some(at);

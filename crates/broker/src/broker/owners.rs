@@ -123,7 +123,6 @@ impl Broker {
     pub(crate) fn pops(&self) -> PopReviver<'_> {
         PopReviver {
             pop: &self.pop,
-            outage: &self.outage,
             expired_unread: &self.expired_unread,
             store: &self.store,
             tables: &self.tables,
@@ -149,7 +148,6 @@ impl Broker {
     #[inline]
     pub(crate) fn transaction_context(&self) -> TransactionContext<'_> {
         TransactionContext {
-            outage: &self.outage,
             store: &self.store,
             tables: &self.tables,
             escaped: &self.escaped,
@@ -171,7 +169,6 @@ impl Broker {
     pub(crate) fn lite_topics(&self) -> LiteTopics<'_> {
         LiteTopics {
             lite: &self.lite,
-            outage: &self.outage,
             messages: self.into(),
             store: &self.store,
             tables: &self.tables,

@@ -24,7 +24,7 @@ use crate::expired_unread::{CountMergeMode, ExpiredUnreadTable, LossReportCutoff
 use crate::group_queue::GroupQueue;
 use crate::identity::BrokerIdentity;
 use crate::long_poll::WakeReason;
-use crate::outage::OutageState;
+use crate::outage::AcceptingSince;
 use crate::pop::receipt::{ReceiptHandle, retry_topic_v1, retry_topic_v2};
 use crate::pop::record::{
     Ack, CheckPoint, ReviveBatch, ReviveEntry, StoredReviveEntry, is_retried_for,
@@ -79,7 +79,6 @@ pub(crate) fn revive_group() -> String {
 /// Writes and reads the revive topic, and delivers popped messages again.
 pub(crate) struct PopReviver<'a> {
     pub(super) pop: &'a PopState,
-    pub(super) outage: &'a OutageState,
     pub(super) expired_unread: &'a ExpiredUnreadTable,
     pub(super) store: &'a Store,
     pub(super) tables: &'a MetadataTables,
@@ -343,7 +342,11 @@ impl PopReviver<'_> {
 
     /// Reads new entries of the revive topic, and stores messages again that are due. Returns when
     /// to call this again.
-    pub(crate) fn run_pops(&self, now: Millis) -> Option<Millis> {
+    pub(crate) fn run_pops(
+        &self,
+        accepting: Option<AcceptingSince>,
+        now: Millis,
+    ) -> Option<Millis> {
         let (free, mut next) = self.tables.orders.run_due(now);
         for GroupQueue { topic, group, queue } in free {
             self.waiting.wake_pops(GroupQueue { topic: &topic, group: &group, queue });
@@ -357,12 +360,13 @@ impl PopReviver<'_> {
         {
             return earlier(next, Some(again));
         }
-        let resumes = self.outage.last(now).plus(OUTAGE_GRACE_MS);
+        let Some(since) = accepting else { return next };
+        let resumes = since.time().plus(OUTAGE_GRACE_MS);
         if !is_due(resumes, OUTAGE_GRACE_MS, now) {
             return earlier(next, Some(resumes));
         }
         if self.escaped.is_complete(self.clock.monotonic(now)) {
-            next = earlier(next, self.follow_revive_topic(now));
+            next = earlier(next, self.follow_revive_topic(since, now));
             for revival in &self.pop.revivals {
                 next = earlier(next, lock(revival).follow_clock(now, || self.clock.catch_up()));
             }
@@ -370,7 +374,7 @@ impl PopReviver<'_> {
         next
     }
 
-    fn follow_revive_topic(&self, now: Millis) -> Option<Millis> {
+    fn follow_revive_topic(&self, since: AcceptingSince, now: Millis) -> Option<Millis> {
         let read_at = Millis(self.pop.read_at.load(Ordering::SeqCst));
         let barrier = *lock(&self.pop.barrier);
         let due = barrier.is_some() || self.next_due_pop().is_some_and(|due| due <= now);
@@ -401,7 +405,7 @@ impl PopReviver<'_> {
             };
             *lock(&self.pop.barrier) = None;
             for queue in 0..self.pop.revivals.len() as i32 {
-                next = earlier(next, self.revive_due(queue, time.min(now), now));
+                next = earlier(next, self.revive_due(queue, time.min(now), since, now));
                 self.shorten(queue, now);
                 lock(&self.pop.revivals[queue as usize]).forget_early_acks(now);
             }
@@ -499,11 +503,16 @@ impl PopReviver<'_> {
     }
 
     /// Stores messages again that were due at `time`.
-    fn revive_due(&self, queue: i32, time: Millis, now: Millis) -> Option<Millis> {
+    fn revive_due(
+        &self,
+        queue: i32,
+        time: Millis,
+        since: AcceptingSince,
+        now: Millis,
+    ) -> Option<Millis> {
         let mut due = lock(&self.pop.revivals[queue as usize]).due(time, CHECK_POINTS_PER_STEP);
         // An attempt has not failed if its acknowledgement may have been refused.
-        let outage = self.outage.last(now);
-        due.iter_mut().for_each(|due| due.suspend |= due.pop_time < outage.0);
+        due.iter_mut().for_each(|due| due.suspend |= due.pop_time < since.time().0);
         let more = due.len() == CHECK_POINTS_PER_STEP;
         self.revive_all(queue, due, now);
         more.then_some(now)

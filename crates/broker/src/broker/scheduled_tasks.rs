@@ -14,6 +14,7 @@ use skua_store::{ExpiryWatcher, MessageArrival, UncheckedRecord};
 use super::expiry::ExpiryTracker;
 use super::{Broker, deletion};
 use crate::clock::earlier;
+use crate::outage::AcceptingSince;
 use crate::runtime::ScheduledTaskKind;
 use crate::stats::Traffic;
 use crate::{lite, outage};
@@ -157,14 +158,14 @@ impl Broker {
                 let next = earlier(limit, self.consumers.send_notices(monotonic));
                 next.map(|at| now.plus(at.since(monotonic)))
             }
-            ScheduledTaskKind::Deliveries => self.deliver_due(now),
+            ScheduledTaskKind::Deliveries => self.run_fenced(Self::deliver_due, now),
             ScheduledTaskKind::Tables => {
                 let pause_ms = self.settings().broker.pause_after_loss_ms;
                 let next =
                     self.metadata_log().run_tables(self.slave().sees_master(), pause_ms, now);
                 earlier(next, self.transactions.load_due(&self.transaction_context(), now))
             }
-            ScheduledTaskKind::Upkeep => self.run_upkeep(now),
+            ScheduledTaskKind::Upkeep => self.run_fenced(Self::run_upkeep, now),
         };
         if let Some(at) = next {
             next_run.set(at);
@@ -172,8 +173,19 @@ impl Broker {
         next
     }
 
-    fn deliver_due(&self, now: Millis) -> Option<Millis> {
+    /// The fence of timed work. It tells `work` whether the silence of clients counts.
+    fn run_fenced(
+        &self,
+        work: fn(&Self, Option<AcceptingSince>, Millis) -> Option<Millis>,
+        now: Millis,
+    ) -> Option<Millis> {
         note_outage(self, now);
+        let accepting = self.outage.accepting_since();
+        let next_check = accepting.is_none().then(|| now.plus(outage::CHECK_INTERVAL_MS));
+        earlier(work(self, accepting, now), next_check)
+    }
+
+    fn deliver_due(&self, accepting: Option<AcceptingSince>, now: Millis) -> Option<Millis> {
         let mut next = None;
         // A slave copies delivered messages from its master.
         if self.is_master() && self.escaped.is_complete(self.clock.monotonic(now)) {
@@ -186,30 +198,30 @@ impl Broker {
                 self.scheduler().wake_to_save_offsets(now);
             }
         }
-        next = earlier(next, self.pops().run_pops(now));
-        next = earlier(next, self.lite_topics().run_lite(now));
-        next = earlier(next, self.transactions.run_due(&self.transaction_context(), now));
+        next = earlier(next, self.pops().run_pops(accepting, now));
+        next = earlier(next, self.lite_topics().run_lite(accepting, now));
+        next =
+            earlier(next, self.transactions.run_due(&self.transaction_context(), accepting, now));
         self.replication.update_high_watermark(self);
-        earlier(next, self.outage.is_on().then(|| now.plus(outage::CHECK_INTERVAL_MS)))
+        next
     }
 
-    fn run_upkeep(&self, now: Millis) -> Option<Millis> {
+    fn run_upkeep(&self, accepting: Option<AcceptingSince>, now: Millis) -> Option<Millis> {
         let monotonic = self.clock.monotonic(now);
-        note_outage(self, now);
-        let mut next = if self.outage.is_on() {
-            Some(now.plus(outage::CHECK_INTERVAL_MS))
-        } else {
-            self.tables.locks.run_due(monotonic).map(|at| now.plus(at.since(monotonic)))
-        };
+        let mut next = accepting.and_then(|since| {
+            let locks =
+                self.tables.locks.run_due(monotonic).map(|at| now.plus(at.since(monotonic)));
+            earlier(locks, self.lite_topics().expire_due(&self.deleter(), since, now))
+        });
         next = earlier(next, self.counters.tick_due(now));
         next = earlier(next, lock(&self.cold_data).run_due(&self.settings.cold_rules(), now));
         next = earlier(next, self.producers.run_due(now));
         next = earlier(next, self.clients().expire_due(now));
-        let scans = self.is_master() && self.may_read();
+        // Offsets stand still without a lease. With a full disk they can move, and must.
+        let scans = self.is_master() && !self.lacks_lease() && self.may_read();
         let stuck_ms = if scans { self.settings().broker.queue_stuck_millis } else { 0 };
         let scan_in_ms = self.stuck_queues.run_due(&self.into(), stuck_ms, monotonic);
         next = earlier(next, scan_in_ms.map(|ms| now.plus(ms)));
-        next = earlier(next, self.lite_topics().expire_due(&self.deleter(), now));
         next = earlier(next, self.deleter().run_deletions(now));
         next = earlier(next, self.delay.save_due(now));
         next = earlier(next, self.scheduler().export_due(now));

@@ -28,7 +28,7 @@ use crate::delay::DelayLevels;
 use crate::escaped::{EscapeKey, EscapedMessages};
 use crate::group_queue::GroupQueue;
 use crate::identity::BrokerIdentity;
-use crate::outage::OutageState;
+use crate::outage::AcceptingSince;
 use crate::role::{Role, RoleState};
 use crate::runtime::ScheduledTaskKind;
 use crate::settings::LiveSettings;
@@ -85,7 +85,6 @@ pub(crate) enum EndTransactionResult {
 
 /// The parts of the broker that [`Transactions`] uses.
 pub(crate) struct TransactionContext<'a> {
-    pub(super) outage: &'a OutageState,
     pub(super) store: &'a Store,
     pub(super) tables: &'a MetadataTables,
     pub(super) escaped: &'a EscapedMessages,
@@ -287,7 +286,12 @@ impl Transactions {
 
     /// Does all work that is due. Returns when to call this again. Must not run twice at the same
     /// time.
-    pub(crate) fn run_due(&self, broker: &TransactionContext<'_>, now: Millis) -> Option<Millis> {
+    pub(crate) fn run_due(
+        &self,
+        broker: &TransactionContext<'_>,
+        accepting: Option<AcceptingSince>,
+        now: Millis,
+    ) -> Option<Millis> {
         let settings = broker.settings();
         match broker.role.get() {
             Role::Master if !broker.escaped.is_complete(broker.clock.monotonic(now)) => {
@@ -301,7 +305,7 @@ impl Transactions {
                 return None;
             }
         }
-        match self.work(broker, &settings, now) {
+        match self.work(broker, &settings, accepting, now) {
             Ok(next) => next,
             Err(error) => {
                 skua_coverage::error!(%error, "the work on transactions is tried again later");
@@ -314,6 +318,7 @@ impl Transactions {
         &self,
         broker: &TransactionContext<'_>,
         settings: &Settings,
+        accepting: Option<AcceptingSince>,
         now: Millis,
     ) -> Result<Option<Millis>, TransactionError> {
         let Some(shared) = self.queue.load_full() else { return Ok(None) };
@@ -329,7 +334,10 @@ impl Transactions {
                 _ => break,
             }
         }
-        let mut next = self.round(broker, settings, &shared, now)?;
+        let mut next = match accepting {
+            Some(since) => self.round(broker, settings, &shared, since, now)?,
+            None => None,
+        };
         next = earlier(next, op_due(&lock(&shared), settings));
         Ok(earlier(next, self.keep_progress(broker, &mut lock(&shared), now)))
     }
@@ -353,20 +361,18 @@ impl Transactions {
         Ok(())
     }
 
-    /// Continues the current round, or begins one if it is due. No round runs during an outage.
+    /// Continues the current round, or begins one if it is due.
     fn round(
         &self,
         broker: &TransactionContext<'_>,
         settings: &Settings,
         shared: &Arc<Mutex<HalfQueue>>,
+        since: AcceptingSince,
         now: Millis,
     ) -> Result<Option<Millis>, TransactionError> {
-        if broker.outage.is_on() {
-            return Ok(None);
-        }
         let loaded_at = Millis(self.loaded_at.load(Ordering::Acquire));
         let rules = TransactionCheckOptions {
-            answers_since: broker.outage.last(now).max(loaded_at).min(now),
+            answers_since: since.time().max(loaded_at).min(now),
             timeout_ms: settings.broker.transaction_time_out,
             check_max: settings.broker.transaction_check_max,
             reserved_ms: i64::from(

@@ -75,6 +75,8 @@ pub(crate) struct OrderedPop<'a> {
     pub pop_time: Millis,
     pub invisible_time: i64,
     pub offsets: &'a [i64],
+    /// An earlier pop has not failed, because its acknowledgement may have been refused until then.
+    pub refused_until: Millis,
 }
 
 /// How often the messages of a pop were delivered before.
@@ -275,10 +277,10 @@ impl ConsumerOrderInfos {
                 return counted;
             }
             let again = before.queue_offsets().filter(|offset| pop.offsets.contains(offset));
+            let failures = i32::from(before.pop_time >= pop.refused_until.0);
             again
-                .map(|offset| {
-                    (offset, counted.get(&offset).map_or(1, |count| count.saturating_add(1)))
-                })
+                .map(|offset| (offset, counted.get(&offset).unwrap_or(&0).saturating_add(failures)))
+                .filter(|(_, count)| *count > 0)
                 .collect()
         });
         let first = pop.offsets.first().copied().unwrap_or(0);

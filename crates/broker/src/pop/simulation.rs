@@ -520,6 +520,7 @@ fn ordered_pops_keep_their_order_over_restarts() {
                         held.push((offset, now));
                     }
                     let pop = OrderedPop {
+                        refused_until: Millis(0),
                         attempt_id: None,
                         pop_time: Millis(now),
                         invisible_time,
@@ -589,6 +590,7 @@ fn ordered_pops_keep_their_order_over_restarts() {
                 Millis(now)
             ));
             let pop = OrderedPop {
+                refused_until: Millis(0),
                 attempt_id: None,
                 pop_time: Millis(now),
                 invisible_time: 1000,

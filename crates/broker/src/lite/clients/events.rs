@@ -261,7 +261,8 @@ impl LiteClients {
     }
 
     /// Removes clients that do not ask for their events, and does the checks that are due.
-    pub(crate) fn run_due(&mut self, at: &mut ChangeContext<'_>) {
+    /// Subscriptions age only from `renewable_since` on.
+    pub(crate) fn run_due(&mut self, renewable_since: Millis, at: &mut ChangeContext<'_>) {
         let now = at.now;
         if self.scan_at.is_some_and(|due| is_due(due, at.rules.scan_every_ms.max(1), now)) {
             self.unresponsive.retain(|_, until| !is_due(*until, UNRESPONSIVE_BACKOFF_MS, now));
@@ -291,7 +292,10 @@ impl LiteClients {
         let every = at.rules.subscriptions_checked_every_ms.max(1);
         if self.check_at.is_some_and(|due| is_due(due, every, now)) {
             let ttl_ms = at.rules.subscription_ttl_ms;
-            let over = self.subscriptions.iter().filter(|(_, s)| now.since(s.updated) > ttl_ms);
+            let over = self
+                .subscriptions
+                .iter()
+                .filter(|(_, s)| now.since(s.updated.max(renewable_since)) > ttl_ms);
             let over: Vec<LiteClientKey> = over.map(|(member, _)| member.clone()).collect();
             for (client, group) in over {
                 self.remove_client(&client, &group, at);

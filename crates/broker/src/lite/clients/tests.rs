@@ -147,7 +147,7 @@ impl World {
             9 => self.with(|clients, at| clients.remove_client(&client, group, at)),
             _ => {
                 self.now += self.dice.below(30_000) as i64;
-                self.with(|clients, at| clients.run_due(at));
+                self.with(|clients, at| clients.run_due(Millis(0), at));
             }
         }
     }
@@ -170,7 +170,7 @@ impl World {
                 self.pop(at);
             }
             self.now += 5_000;
-            self.with(|clients, at| clients.run_due(at));
+            self.with(|clients, at| clients.run_due(Millis(0), at));
         }
         for (name, members) in &self.clients.members {
             for (_, group) in members {
@@ -242,7 +242,7 @@ fn events_of_an_expired_subscription_go_to_another_client() {
     for _ in 0..8 {
         at.now = at.now.plus(100_000);
         clients.replace(subscriber("here"), vec![queue(0)], &mut at).expect("one queue");
-        clients.run_due(&mut at);
+        clients.run_due(Millis(0), &mut at);
     }
     assert_eq!(clients.members(&queue(0)), [("here".into(), "plain".into())]);
     assert_eq!(clients.next_event("here", "plain", at.now), Some(queue(0)));

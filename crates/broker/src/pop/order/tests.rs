@@ -8,7 +8,13 @@ use crate::group_queue::GroupQueue;
 const NOW: Millis = Millis(1_700_000_000_000);
 
 fn pop<'a>(offsets: &'a [i64], attempt_id: Option<&'a str>) -> OrderedPop<'a> {
-    OrderedPop { attempt_id, pop_time: NOW, invisible_time: 1000, offsets }
+    OrderedPop {
+        attempt_id,
+        pop_time: NOW,
+        invisible_time: 1000,
+        offsets,
+        refused_until: Millis(0),
+    }
 }
 
 #[test]

@@ -344,6 +344,7 @@ fn from_queue(
     // no message is skipped.
     let offsets: Vec<i64> = (read.next_offset - i64::from(read.count)..read.next_offset).collect();
     let popped = OrderedPop {
+        refused_until: broker.outage.last(now),
         attempt_id: id,
         pop_time: now,
         invisible_time: pop.invisible_time,

@@ -362,6 +362,7 @@ fn take(
     }
     if pop.ordered {
         let popped = OrderedPop {
+            refused_until: broker.outage.last(now),
             attempt_id: pop.attempt_id.as_deref(),
             pop_time: now,
             invisible_time: pop.invisible_time,

@@ -490,3 +490,18 @@ fn a_refused_acknowledgement_can_be_repeated_and_is_no_failed_attempt() {
         }
     }
 }
+
+#[test]
+fn a_refused_acknowledgement_of_an_ordered_pop_is_no_failed_attempt() {
+    let mut test = with_topic("");
+    test.send("T", 0, "", "a");
+    let first = popped(&test.request(&ordered(1, "one")));
+    test.refuse(Refusal::NoLease, true);
+    assert_ne!(test.request(&ack(&first[0])).code, 0);
+    test.refuse(Refusal::NoLease, false);
+    for (attempt, count) in [("two", "0 0 0"), ("three", "0 0 1")] {
+        after(&mut test, INVISIBLE_MS);
+        let counts = header(&test.request(&ordered(1, attempt))).order_count_info;
+        assert!(counts.as_deref().is_some_and(|it| it.contains(count)), "{counts:?}");
+    }
+}
