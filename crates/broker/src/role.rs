@@ -61,8 +61,8 @@ pub enum TakeoverPhase {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leadership {
     pub role: Role,
-    /// The last Raft term in which this broker led, or the controller's epoch of the last master
-    /// that it was or followed. 0 if an operator decides.
+    /// The last Raft term in which this broker led, or the newest epoch that the controller has
+    /// named to it. 0 if an operator decides.
     pub epoch: i64,
     /// The master that a slave follows and forwards to.
     pub master: MasterAddresses,

@@ -11,6 +11,9 @@ pub const IS_SKUA_FIELD: &str = "skua";
 pub const IS_LEARNER_FIELD: &str = "asyncLearner";
 /// A field of the answer to request 1007 from a broker whose disk is full.
 pub const LACKS_SPACE_FIELD: &str = "lacksSpace";
+/// A field of the answer to request 1007: the newest master epoch that the broker has heard of. It
+/// leads no earlier one.
+pub const KNOWN_EPOCH_FIELD: &str = "knownEpoch";
 
 impl Broker {
     /// Makes `getBrokerConfig` show the present role, as Java does. The file stays as it is.

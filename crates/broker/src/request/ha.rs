@@ -12,7 +12,9 @@ use skua_store::ReplicaFetchResult;
 
 use super::context::{HandlerOutcome, HandlerResult, RequestContext, reply};
 use crate::broker::Broker;
-use crate::broker::controlled::{IS_LEARNER_FIELD, IS_SKUA_FIELD, LACKS_SPACE_FIELD};
+use crate::broker::controlled::{
+    IS_LEARNER_FIELD, IS_SKUA_FIELD, KNOWN_EPOCH_FIELD, LACKS_SPACE_FIELD,
+};
 use crate::error::RequestError;
 
 /// Answers a slave with this master's address. If the request has an address, this slave notes it as
@@ -51,6 +53,7 @@ pub(crate) fn epochs(call: &RequestContext<'_>, _: Command) -> HandlerResult {
         epoch_list: epochs,
         max_offset: broker.store.appended().0 as i64,
     }));
+    answer.fields.push(KNOWN_EPOCH_FIELD, broker.leadership().epoch.to_string());
     if broker.store.lacks_space() {
         answer.fields.push(LACKS_SPACE_FIELD, "true");
     }

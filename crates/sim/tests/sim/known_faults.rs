@@ -181,16 +181,6 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         },
     },
     KnownFault {
-        name: "a master is elected before the lease of the old one has ended",
-        seed: 585,
-        anomalies: &[TwoMasters],
-        matches: |it| {
-            it.plan.mode() == Mode::AsyncController
-                && it.says("acknowledge sends")
-                && it.has_network_fault(15_000, 0)
-        },
-    },
-    KnownFault {
         name: "a proxy stores one send at two brokers",
         seed: 6286,
         anomalies: &[DuplicateWrite],

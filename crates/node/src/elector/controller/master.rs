@@ -7,9 +7,12 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use futures_util::future::join_all;
-use skua_broker::{IS_LEARNER_FIELD, LACKS_SPACE_FIELD, LogCompleteness, TakeoverPhase};
+use skua_broker::{
+    IS_LEARNER_FIELD, KNOWN_EPOCH_FIELD, LACKS_SPACE_FIELD, LogCompleteness, TakeoverPhase,
+};
 use skua_ha::{EpochStart, Epochs, SyncStateOptions, SyncStateTracker};
 use skua_protocol::body::{EpochCache, ReplicaIdentity};
+use skua_protocol::names::MASTER_ID;
 use skua_protocol::request::{ExchangeBrokerHaInfo, GetBrokerEpochCache};
 use skua_protocol::{Command, ReplicaSetId, json};
 
@@ -73,6 +76,56 @@ pub(super) async fn longer_log(
         runtime.spawn_blocking(move |_| last_run.set(Verdict::MayHaveLost)).await?;
     }
     Ok(best)
+}
+
+/// Fails while the master of an earlier epoch may still acknowledge. A controller does not wait for its
+/// lease after a closed connection or for an operator. With `allAckInSyncStateSet` that is safe,
+/// because the old master needs this broker's confirmation.
+pub(super) async fn check_earlier_leases(
+    shared: &ElectorState,
+    (epoch, elected_at): (i32, Instant),
+) -> anyhow::Result<()> {
+    let ElectorDependencies { runtime, broker, store, log, role, .. } = &shared.parts;
+    let settings = broker.current_settings();
+    if settings.store.all_ack_in_sync_state_set
+        || !settings.broker.enable_master_lease
+        || epoch <= 1
+    {
+        return Ok(());
+    }
+    let is_handover = role.handed_over_at.load(Ordering::SeqCst) == store.appended().0
+        && log.epochs().last() == Some(epoch - 1);
+    let takes_over = broker.leadership().takeover == Some(TakeoverPhase::Holding);
+    // Each earlier lease was renewed before the election.
+    let lease = Duration::from_millis(settings.broker.controller_timeout_ms.unsigned_abs());
+    if is_handover || takes_over || runtime.elapsed(elected_at) >= lease {
+        return Ok(());
+    }
+    for other in shared.others(epoch).await? {
+        let addr = &other.broker_address;
+        let has_left =
+            runtime.timeout(shared.period(), has_left_epochs_before(shared, addr, epoch));
+        ensure!(
+            matches!(has_left.await, Ok(Ok(true))),
+            "this broker is elected, but waits up to {lease:?} (controllerHeartBeatTimeoutMills), \
+             because {addr} may still have a lease and allAckInSyncStateSet is false"
+        );
+    }
+    Ok(())
+}
+
+async fn has_left_epochs_before(
+    shared: &ElectorState,
+    addr: &str,
+    epoch: i32,
+) -> anyhow::Result<bool> {
+    let ask = Command::request(&GetBrokerEpochCache {});
+    let answer = shared.client.call(addr, ask, RPC_TIMEOUT_MS).await?;
+    Ok(match answer.fields.get(KNOWN_EPOCH_FIELD) {
+        Some(known) => known.parse::<i32>()? >= epoch,
+        // RocketMQ and Skua 0.3.0 tell only their role.
+        None => json::from_slice::<EpochCache>(&answer.body)?.broker_id != MASTER_ID,
+    })
 }
 
 /// The members of the sync-state set that keep up with this master and have space on their disks.

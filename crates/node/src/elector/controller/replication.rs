@@ -43,6 +43,8 @@ impl SyncStateReplication {
         let confirmed = self.store.confirmed_when(end, epoch);
         let copied =
             (slaves > 0).then(|| self.replicas.wait(end.0, RequiredSlaveAcks::AtLeast(slaves)));
+        // If no member must confirm, only the lease rules out a newer master after the wait.
+        let lease = (!keys.all_ack_in_sync_state_set).then(|| self.log.clone());
         Wait::later(async move {
             let steps = pin!(async {
                 // Only records on the disk are confirmed.
@@ -59,6 +61,9 @@ impl SyncStateReplication {
                 Ok::<_, ReplicationError>(())
             });
             match deadline.limit(steps).await {
+                Some(Ok(())) if lease.as_ref().is_some_and(|log| !log.has_lease()) => {
+                    return ReplicationError::not_committed().response();
+                }
                 Some(Ok(())) => {}
                 Some(Err(error)) => return error.response(),
                 None if to_flush.as_ref().is_some_and(|store| store.copyable() < end) => {

@@ -82,6 +82,7 @@ impl RoleDriver {
             let master = view.master.as_ref().map_or("none", |(_, addr)| addr);
             tracing::info!(id, epoch = named, master, "the controller names a new epoch");
             self.end_role(id).await;
+            shared.parts.role.set_master(Some(named.into()), MasterAddresses::default());
             self.epoch = (named, runtime.instant());
         }
         let is_elected = view.master.as_ref().is_some_and(|(master, _)| *master == id);
@@ -185,6 +186,7 @@ impl RoleDriver {
             }
             return altered.map(|_| false);
         }
+        master::check_earlier_leases(&shared, self.epoch).await?;
         self.master_tasks = master::begin(&shared, id, view).await?;
         self.serve();
         Ok(true)

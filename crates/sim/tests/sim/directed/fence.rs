@@ -93,13 +93,41 @@ fn a_master_with_a_lease_acknowledges_nothing_after_another_one_was_elected() {
                 }
             }
             cluster.elect(2);
-            new.wait_send(TOPIC);
+            // Otherwise the new master waits for the lease.
+            if all_ack {
+                new.wait_send(TOPIC);
+            }
             let deletion = request(Code::DeleteTopicInBroker, "topic=orders");
             for change in [lock_request(Code::LockBatchMq, "one"), pop_mode(), deletion] {
                 assert_ne!(old.code(change), Success);
             }
         });
     }
+}
+
+#[test]
+fn without_all_ack_an_elected_broker_waits_only_for_a_lease_that_may_be_in_use() {
+    scenario(|sim| {
+        let keys = "controllerHeartBeatTimeoutMills=20000 allAckInSyncStateSet=false";
+        let cluster = sim.controlled(3, keys);
+        let [first, second, third] = &cluster.brokers[..] else { unreachable!() };
+        let is_master = |broker: &Server| broker.inside().broker.is_master();
+        first.wait_send(TOPIC);
+        cluster.elect(2);
+        sim.within(3000, "an election that all replicas know", || is_master(second));
+        cluster.wait_in_sync(3);
+
+        sim.cut(second, &cluster.controller);
+        cluster.elect(3);
+        assert_eq!(second.send(TOPIC), Success, "its lease goes on");
+        sim.until("the next master", || is_master(third));
+        assert_eq!(second.send(TOPIC), ServiceNotAvailable);
+
+        second.kill();
+        cluster.wait_in_sync(2);
+        third.switch_to(first);
+        assert!(is_master(first) && first.logged("may still have a lease") == 0);
+    });
 }
 
 /// The controller counts heartbeats, and they have a connection of their own.
