@@ -13,6 +13,7 @@ mod pair;
 mod proxy;
 mod raft;
 mod raft_state;
+mod replication;
 mod rollout;
 mod scale;
 mod silence;
