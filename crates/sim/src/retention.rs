@@ -81,7 +81,7 @@ impl RetentionCheck {
         kinds.extend([Traffic, TimePasses, TimePasses, BrokerRetention]);
         let mut moments = Vec::new();
         for step in [Traffic].into_iter().chain((0..8).map(|_| world.pick(&kinds))) {
-            self.take(step).await.with_context(|| format!("at the step {step:?}"))?;
+            world.fork(self.take(step)).await.with_context(|| format!("at the step {step:?}"))?;
             moments.push(self.now.clone());
         }
         moments.retain(|moment| self.now.time.since(moment.time) < GRACE_MS);

@@ -14,6 +14,7 @@ use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use skua_protocol::record::Record;
 use skua_protocol::{Millis, QueueId, RequestCode as Code, ResponseCode};
+use skua_seeds::Random;
 use skua_store::Store;
 
 use crate::bucket::BucketHealth;
@@ -256,7 +257,8 @@ fn check(cluster: &Rc<Cluster>, moments: &[LogSnapshot]) -> anyhow::Result<()> {
             moment.end
         );
     }
-    if world.one_in(8) {
+    let mut dice = Random(!cluster.plan.fault_seed());
+    if dice.one_in(8) {
         stores.at(COPY_URL).health.set(BucketHealth::Flaky);
         let result = restore(generations.checked_sub(1), None);
         stores.heal();
@@ -273,10 +275,8 @@ fn check(cluster: &Rc<Cluster>, moments: &[LogSnapshot]) -> anyhow::Result<()> {
         let found = finish(world, consume_all(cluster.clone(), spare.clone()))?;
         if found.iter().zip(&expected).all(|(found, expected)| found.starts_with(expected)) {
             if cluster.plan.has(Feature::Retention) {
-                return finish(
-                    world,
-                    RetentionCheck::new(cluster, spare, stores.at(COPY_URL)).run(),
-                );
+                let months = RetentionCheck::new(cluster, spare, stores.at(COPY_URL)).run();
+                return finish(world, world.with_seed(dice.number(), months));
             }
             return Ok(());
         }

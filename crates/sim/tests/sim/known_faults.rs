@@ -50,7 +50,7 @@ const EVER: i64 = i64::MAX / 2;
 const KNOWN_FAULTS: &[KnownFault] = &[
     KnownFault {
         name: "a slow link stops the backup",
-        seed: 249,
+        seed: 28000000000249,
         anomalies: &[FailedCommand],
         matches: |it| it.says("Degraded(Slow): the log is not copied"),
     },
@@ -77,7 +77,7 @@ const KNOWN_FAULTS: &[KnownFault] = &[
     },
     KnownFault {
         name: "a failed read looks like the end of a queue",
-        seed: 75948,
+        seed: 17000000075948,
         anomalies: &[StaleRead],
         matches: |it| {
             it.plan.faults.contains(&Fault::CallsFail) && it.is_during(Impairment::DiskFull)
@@ -103,7 +103,7 @@ const KNOWN_FAULTS: &[KnownFault] = &[
     },
     KnownFault {
         name: "a drain waits for a group that keeps its own offsets",
-        seed: 5724,
+        seed: 30000000000005724,
         anomalies: &[NoRecovery, FailedCommand],
         matches: |it| {
             let mut own =
@@ -168,7 +168,7 @@ const KNOWN_FAULTS: &[KnownFault] = &[
     },
     KnownFault {
         name: "a drain creates a topic again that was just deleted",
-        seed: 271,
+        seed: 5000000000271,
         anomalies: &[LostChange],
         matches: |it| it.says("the deletion of") && it.is_near(Operation::Drain),
     },
