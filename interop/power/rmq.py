@@ -6,6 +6,7 @@ import time
 from harness.client import Connection, now, physical, records
 
 OK, NO_MESSAGE, RETRY_AT_ONCE, OFFSET_MOVED, UNKNOWN = 0, 19, 20, 21, 22
+NOT_AVAILABLE = 14
 COMMIT = 8
 
 
@@ -58,8 +59,10 @@ class Client:
 
     def pull(self, topic, queue, offset, group="G"):
         """Returns (code, next offset, offset after the last message, messages)."""
-        good = (OK, NO_MESSAGE, RETRY_AT_ONCE, OFFSET_MOVED)
+        good = (OK, NO_MESSAGE, RETRY_AT_ONCE, OFFSET_MOVED, NOT_AVAILABLE)
         got = self.ask(Connection.pull, group, topic, queue, offset, good=good)
+        if got.code == NOT_AVAILABLE:
+            return got.code, offset, None, []
         found = records(got.body) if got.code == OK else []
         return got.code, int(got.fields["nextBeginOffset"]), int(got.fields["maxOffset"]), found
 
@@ -126,7 +129,13 @@ class Client:
 
     # --- offsets
     def max_offset(self, topic, queue=0):
-        return int(self.call(30, dict(topic=topic, queueId=queue)).fields["offset"])
+        """Waits while a pause holds messages of the queue back."""
+        ext, deadline = dict(topic=topic, queueId=queue), time.time() + 60
+        while True:
+            answer = self.call(30, ext, good=(OK, NOT_AVAILABLE) if time.time() < deadline else (OK,))
+            if answer.code == OK:
+                return int(answer.fields["offset"])
+            time.sleep(0.05)
 
     def min_offset(self, topic, queue=0):
         return int(self.call(31, dict(topic=topic, queueId=queue)).fields["offset"])

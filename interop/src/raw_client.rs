@@ -15,6 +15,7 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(30);
 /// Time limit for messages that have to arrive.
 const LIMIT: Duration = Duration::from_secs(120);
 
+const SERVICE_NOT_AVAILABLE: i64 = 14;
 const PULL_NOT_FOUND: i64 = 19;
 const PULL_RETRY_IMMEDIATELY: i64 = 20;
 
@@ -204,6 +205,7 @@ impl RawClient {
                 match answer.code {
                     0 => messages.extend(answer.messages()),
                     PULL_RETRY_IMMEDIATELY => {}
+                    SERVICE_NOT_AVAILABLE => return None,
                     PULL_NOT_FOUND => return (messages.len() >= count).then_some(()),
                     code => {
                         panic!("queue {queue} of {topic} at {offset}: {code} {}", answer.remark)

@@ -49,6 +49,7 @@ use crate::delay::{self as delay_levels, DelayLevels, PersistOptions};
 use crate::escaped::EscapedMessages;
 use crate::expired_unread::{self, ExpiredUnreadTable};
 use crate::filter_registry::FilterRegistry;
+use crate::held::NextHeldReport;
 use crate::identity::BrokerIdentity;
 use crate::limits::RateLimits;
 use crate::lite::LiteTopicState;
@@ -103,6 +104,7 @@ pub struct Broker {
     pub(crate) limits: RateLimits,
     pub(crate) consumers: ConsumerRegistry,
     pub(crate) stuck_queues: stuck::StuckQueues,
+    pub(crate) held_report: NextHeldReport,
     pub(crate) pulled_subscriptions: PulledSubscriptions,
     pub(crate) producers: ProducerRegistry,
     pub(crate) delay: DelayLevels,
@@ -243,6 +245,7 @@ impl Broker {
             limits: RateLimits::default(),
             consumers: ConsumerRegistry::new(expire_after_ms),
             stuck_queues: stuck::StuckQueues::default(),
+            held_report: NextHeldReport::default(),
             pulled_subscriptions: PulledSubscriptions::default(),
             producers: ProducerRegistry::new(expire_after_ms),
             delay,

@@ -23,6 +23,7 @@ use crate::consumer_offsets::OffsetTableFull;
 use crate::files::SaveError;
 use crate::filter::SubscriptionTooLong;
 use crate::group_table::GroupError;
+use crate::held::HoldReason;
 use crate::limits::LimitExceeded;
 use crate::lite::clients::SubscribeError;
 use crate::pop::INVISIBLE_MS_MAX;
@@ -386,6 +387,8 @@ pub(crate) enum RequestError {
     Read(#[from] ReadError),
     #[error("old messages cannot be read now: {0}")]
     Tiered(#[from] TieredError),
+    #[error("service not available now: {0}")]
+    QueueUnavailable(#[from] QueueUnavailable),
     /// The request is served again after this fetch.
     #[error("old messages are not fetched from the object store yet")]
     NotFetched(PendingRead),
@@ -477,6 +480,19 @@ impl From<AclTableError> for RequestError {
     fn from(error: AclTableError) -> Self {
         Self::Users(error)
     }
+}
+
+/// Why a broker cannot say yet what a queue has at some offset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum QueueUnavailable {
+    #[error("the queue has messages that are held back; {0}")]
+    Held(HoldReason),
+    #[error("the queue cannot be read; see the log of the broker")]
+    Unreadable,
+    #[error("this broker may lack the newest state of the queue")]
+    Stale,
+    #[error("the queue has changed during the request")]
+    Changed,
 }
 
 impl From<PendingRead> for RequestError {

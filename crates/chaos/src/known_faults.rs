@@ -5,7 +5,6 @@
 use skua_checker::Anomaly::{self, *};
 use skua_checker::{Event, EventKind, Impairment, Mode, Violation};
 
-use crate::cluster::PAUSE_MS;
 use crate::plan::Plan;
 
 struct KnownFault {
@@ -15,13 +14,6 @@ struct KnownFault {
 }
 
 const KNOWN_FAULTS: &[KnownFault] = &[
-    KnownFault {
-        name: "messages look absent during a pause",
-        anomalies: &[StaleRead],
-        matches: |it| {
-            it.has(2 * PAUSE_MS, 1000, |what| matches!(what, EventKind::PauseBegins { .. }))
-        },
-    },
     KnownFault {
         name: "a slave cannot find a master whose connections to the name servers were reset",
         anomalies: &[Unavailable],
@@ -41,20 +33,6 @@ const KNOWN_FAULTS: &[KnownFault] = &[
                     3000,
                     30_000,
                     |what| matches!(what, EventKind::Note(text) if text.starts_with("the route")),
-                )
-        },
-    },
-    KnownFault {
-        name: "a broker that finds no master answers with its own, older offset",
-        anomalies: &[OffsetRewind],
-        matches: |it| {
-            // It first looks for a master for more than two seconds.
-            let asked = it.violation.at - 2000;
-            it.plan.replicas > 1
-                && it.has(
-                    0,
-                    0,
-                    |what| matches!(what, EventKind::OffsetRead { sent, .. } if *sent < asked),
                 )
         },
     },

@@ -107,6 +107,12 @@ impl Endpoint {
         };
         let broken = |cause: String| GrpcError::new(Code::InternalServerError, cause);
         let header: PullMessageResponse = answer.header().map_err(|e| broken(e.to_string()))?;
+        if code == Some(ResponseCode::PullRetryImmediately)
+            && header.next_begin_offset == request.offset
+        {
+            // The broker cannot serve this offset yet, so "message not found" would be wrong.
+            return Err(broken(status.message));
+        }
         let resource = request.message_queue.and_then(|queue| queue.topic).unwrap_or_default();
         let stored = Stored::decode_all(&answer.body).map_err(|e| broken(e.to_string()))?;
         let messages = stored.into_iter().map(|message| (message, None)).collect();

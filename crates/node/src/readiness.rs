@@ -5,6 +5,8 @@
 
 use std::sync::Arc;
 
+use skua_broker::HoldReason;
+
 use crate::elector::raft::RaftAdmin;
 use crate::registration::RegistrationStatus;
 use crate::role::RoleChanger;
@@ -29,7 +31,7 @@ impl Readiness {
         reasons
     }
 
-    /// Faults of other servers.
+    /// Faults of other servers, and the pause. A pausing broker is ready, because consumers must reach it.
     pub fn warnings(&self) -> Vec<String> {
         let broker = &self.role.broker;
         let cause = broker.not_following();
@@ -45,6 +47,8 @@ impl Readiness {
         if self.group.as_ref().is_some_and(|group| group.status().leader.is_none()) {
             warnings.push("this member knows no leader of its Raft group".to_owned());
         }
+        let holds = HoldReason::ALL.into_iter().filter(|it| broker.held_from(*it).is_some());
+        warnings.extend(holds.map(|reason| reason.to_string()));
         if self.registered_at.has_registered() {
             warnings.extend(self.registered_at.why_unknown_to_clients());
         }

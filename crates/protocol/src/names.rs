@@ -55,6 +55,10 @@ pub const CLOCK_MILLIS_KEY: &str = "clockMillis";
 pub const NOT_FOLLOWING_KEY: &str = "notFollowingCause";
 /// The number of slaves that a master needs for a send.
 pub const SLAVES_NEEDED_KEY: &str = "slavesNeeded";
+/// The number of messages that wait for a slave. The key is missing without any.
+pub const HELD_FOR_SLAVE_KEY: &str = "messagesHeldForSlave";
+/// The number of messages that wait for the end of a pause. The key is missing outside of a pause.
+pub const HELD_FOR_PAUSE_KEY: &str = "messagesHeldForPause";
 /// Why the broker cannot do its work, as a JSON list. The key is missing while it can.
 pub const NOT_READY_KEY: &str = "notReadyCauses";
 /// The reason in `/ready` of a replica after its start.

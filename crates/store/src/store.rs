@@ -460,12 +460,14 @@ impl Store {
 
     /// The ends of some queues of a topic, for metrics and lists. An end comes from the last checkpoint
     /// if its queue is not in use, because loading all queues would take many seconds.
+    /// [Held](Self::held_for_slave) messages count.
     pub fn ends_for_statistics(
         &self,
         topic: &str,
         ids: impl Iterator<Item = QueueId> + Clone,
     ) -> impl Iterator<Item = u64> {
-        let loaded = self.queues.loaded_offsets(topic, ids.clone());
+        let loaded =
+            self.queues.loaded_offsets(topic, ids.clone(), self.held_for_slave().is_some());
         ids.zip(loaded).map(move |(id, loaded)| {
             let loaded = loaded.map(|offsets| offsets.end);
             let saved = loaded.or_else(|| Some(self.queues.unused_bounds(topic, id)?.max));
@@ -481,7 +483,7 @@ impl Store {
         topic: &str,
         ids: impl Iterator<Item = QueueId>,
     ) -> Vec<Option<Range<u64>>> {
-        let mut loaded = self.queues.loaded_offsets(topic, ids);
+        let mut loaded = self.queues.loaded_offsets(topic, ids, self.held_for_slave().is_some());
         if self.compaction.has(topic) {
             loaded.fill(None);
         }

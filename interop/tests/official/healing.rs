@@ -29,6 +29,10 @@ fn consume(addr: &str) -> Vec<u8> {
             "subVersion": "0", "expressionType": "TAG",
         });
         let (header, record) = connection.call(11, fields, &[]).expect("an answer");
+        // The broker cannot read the next message now.
+        if header["code"] == 14 {
+            return all;
+        }
         next += usize::from(!record.is_empty());
         assert_eq!(header["extFields"]["nextBeginOffset"], next.to_string(), "{header}");
         if record.is_empty() {

@@ -401,9 +401,11 @@ fn a_synchronous_master_and_its_slave() {
     relay.delay(Duration::ZERO);
     site.wait_over();
 
+    site.begin(&HELD, "broker-a:0", addr);
     site.begin(&SLAVE_CUT, "broker-a:1", &slave.addr);
     relay.cut();
     site.wait_named();
+    site.undo(&HELD, "repair the network");
     site.undo(&SLAVE_CUT, "repair the network");
     relay.pass();
     site.wait_over();

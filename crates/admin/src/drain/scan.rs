@@ -69,6 +69,10 @@ impl QueueCursor {
                 ..PullMessage::default()
             });
             let answer = servers.call(&broker.addr, request).await?;
+            // Held messages count as not scanned yet.
+            if answer.command.code == ResponseCode::ServiceNotAvailable as i32 {
+                break;
+            }
             let Ok(header) = answer.header::<PullMessageResponse>() else {
                 return Err(answer.refusal(ServerRole::Broker));
             };

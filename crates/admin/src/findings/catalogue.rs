@@ -857,6 +857,38 @@ catalogue! {
         help: "docs/run/sizing.md",
         hidden_by: &[Same(&LOG_DAMAGED)],
     }
+    HELD_FOR_SLAVE = "messages-held", Broker, [Warning] {
+        label: ["messages wait for a slave", "消息在等待从节点"],
+        risk: [
+            "Consumers get no new messages from {of}",
+            "消费者无法从 {of} 获取新消息",
+        ],
+        why: [
+            "{messages|# message is|# messages are} held back until a slave has a copy.",
+            "有 {messages} 条消息被暂扣，直到从节点保存了副本。",
+        ],
+        advice: [
+            "Start the slave, or repair its link to the master.",
+            "请启动从节点，或修复它与主节点的连接。",
+        ],
+        help: "docs/run/masters-and-slaves.md",
+    }
+    PAUSED = "consumers-paused", Broker, [Note] {
+        label: ["pause after a possible loss", "可能丢失消息后的暂停"],
+        risk: [
+            "Consumers that pull get no new messages from {of} yet",
+            "拉取消息的消费者暂时无法从 {of} 获取新消息",
+        ],
+        why: [
+            "The broker may have lost messages, so it corrects old offsets first. {messages|# message waits|# messages wait}.",
+            "该 Broker 可能丢失过消息，因此先纠正旧的位点。有 {messages} 条消息在等待。",
+        ],
+        advice: [
+            "Wait for pauseAfterLossMillis, and keep the broker reachable for consumers.",
+            "请等待 pauseAfterLossMillis，并保持消费者可以访问该 Broker。",
+        ],
+        help: "docs/run/promises.md",
+    }
     FLUSH_LATE = "flush-late", Broker, [Warning] {
         label: ["flush is late", "刷盘延迟"],
         risk: ["A power cut would lose many messages of {of}", "断电会使 {of} 丢失大量消息"],

@@ -566,6 +566,13 @@ impl<'a> HealthRules<'a> {
         {
             self.add_for(&TIMERS_LATE, broker).with("time", TemplateValue::Seconds(seconds as i64));
         }
+        for (key, kind) in
+            [(names::HELD_FOR_SLAVE_KEY, &HELD_FOR_SLAVE), (names::HELD_FOR_PAUSE_KEY, &PAUSED)]
+        {
+            if let Some(messages) = answer.number(key) {
+                self.add_for(kind, broker).with("messages", TemplateValue::Count(messages as i64));
+            }
+        }
         let pauses = ["flushIntervalCommitLog", "flushCommitLogThoroughInterval"];
         let allowed: f64 =
             pauses.iter().filter_map(|key| answer.setting(key)?.parse::<f64>().ok()).sum();

@@ -292,6 +292,8 @@ fn failed_sends_and_late_work_are_told() {
     assert_eq!(failed(r#"{"flush_slave_timeout":30000}"#), [(Severity::Note, "sends-fail")]);
     assert_eq!(failed(r#"{"rate_limit":100}"#), [(Severity::Note, "sends-fail")]);
     assert_eq!(with("timerReadBehind", "300"), [(Severity::Warning, "timers-late")]);
+    assert_eq!(with(names::HELD_FOR_SLAVE_KEY, "3"), [(Severity::Warning, "messages-held")]);
+    assert_eq!(with(names::HELD_FOR_PAUSE_KEY, "0"), [(Severity::Note, "consumers-paused")]);
     assert_eq!(with(names::UNFLUSHED_MILLIS_KEY, "9000"), []);
     assert_eq!(with(names::UNFLUSHED_MILLIS_KEY, "90000"), [(Severity::Warning, "flush-late")]);
 }

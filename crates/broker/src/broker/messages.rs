@@ -135,13 +135,11 @@ impl MessageReader<'_> {
         queue: QueueId,
         time: Millis,
         boundary: BoundaryType,
-    ) -> Result<u64, PendingRead> {
+    ) -> Result<Option<u64>, PendingRead> {
         let cutoff = self.cutoff(self.topics.get(topic).as_deref());
-        if self.tiered.is_none() && cutoff.is_none() {
-            return Ok(self
-                .store
-                .offset_by_time(topic, queue, time, boundary)
-                .map_or(0, |it| it.0));
+        let local = self.store.offset_by_time(topic, queue, time, boundary);
+        if local.is_none() || self.tiered.is_none() && cutoff.is_none() {
+            return Ok(local.map(|it| it.0));
         }
         let found = match boundary {
             BoundaryType::Lower => self.first_since(topic, queue, time)?,
@@ -150,9 +148,9 @@ impl MessageReader<'_> {
         // A search among the local messages must not depend on the object store.
         if found >= self.local_min(topic, queue) && !matches!(cutoff, Some(RetentionCutoff::All(_)))
         {
-            return Ok(found);
+            return Ok(Some(found));
         }
-        Ok(found.max(self.min_offset(topic, queue)?))
+        Ok(Some(found.max(self.min_offset(topic, queue)?)))
     }
 
     /// The store time of a message; `None` if it does not exist. Reads the disk.

@@ -223,6 +223,7 @@ impl Broker {
         let scan_in_ms = self.stuck_queues.run_due(&self.into(), stuck_ms, monotonic);
         next = earlier(next, scan_in_ms.map(|ms| now.plus(ms)));
         next = earlier(next, self.deleter().run_deletions(now));
+        next = earlier(next, self.report_held(now));
         next = earlier(next, self.delay.save_due(now));
         next = earlier(next, self.scheduler().export_due(now));
         next = earlier(next, self.scheduler().save_offsets_due(&self.role, now));

@@ -105,6 +105,7 @@ impl RequestError {
             | E::MessageSize { .. } => ResponseCode::MessageIllegal,
             E::AckOffset { .. } => ResponseCode::NoMessage,
             E::PopTooLate { .. } => ResponseCode::PollingTimeout,
+            E::QueueUnavailable(_) => ResponseCode::ServiceNotAvailable,
             E::RecallOnSlave => ResponseCode::SlaveNotAvailable,
             E::RecallUnavailable | E::NoMaster | E::NoLease(_) | E::BeingDeleted(_) => {
                 ResponseCode::ServiceNotAvailable

@@ -11,7 +11,7 @@ use skua_protocol::request::{
 use skua_protocol::service::{Peer, ServiceOutcome};
 use skua_protocol::{Command, Millis, ResponseCode, json, names};
 
-use super::bounds::{max_of, min_of};
+use super::bounds::{high_watermark_of, min_of};
 use super::context::{HandlerOutcome, HandlerResult, RequestContext, check_kept, reply};
 use super::lite;
 use super::pop::check_invisible_time;
@@ -109,7 +109,7 @@ fn check_queue(
 }
 
 fn bounds(broker: &Broker, topic: &str, queue: i32) -> (i64, i64) {
-    (min_of(broker, topic, queue), max_of(broker, topic, queue))
+    (min_of(broker, topic, queue), high_watermark_of(broker, topic, queue))
 }
 
 /// The invisible time of messages that were popped before this broker started, perhaps from Java's

@@ -77,6 +77,9 @@ fn count(broker: &Broker, forwards: bool, answer: &mut Command) {
         _ if forwards => SendFailure::NotMaster,
         _ => SendFailure::Other,
     };
+    if matches!(by_code, SendFailure::SlaveNotAvailable | SendFailure::FlushSlaveTimeout) {
+        broker.note_send_without_copies();
+    }
     let now = broker.clock.monotonic(broker.clock.now());
     broker.counters.failed_sends.count(noted.copied().unwrap_or(by_code), now);
 }

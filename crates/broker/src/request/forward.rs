@@ -1,7 +1,7 @@
 //! Forwards requests that only the master can serve. The broker that forwards is not the master,
 //! but clients with an old route take it for the master.
 //!
-//! Each request is served by one broker only. It is sent again only if it was not sent at all, or
+//! Each change is served by one broker only. It is sent again only if it was not sent at all, or
 //! if the receiver says that it has not served it.
 
 use std::net::IpAddr;
@@ -15,7 +15,7 @@ use skua_protocol::service::{Peer, ServiceOutcome};
 use skua_protocol::{Command, Millis, RequestCode};
 
 use super::context::RequestContext;
-use super::{lock, offset};
+use super::lock;
 use crate::broker::Broker;
 use crate::error::RequestError;
 use crate::runtime::RpcError;
@@ -71,31 +71,24 @@ pub(super) fn serve(call: &RequestContext<'_>, request: Command) -> ServiceOutco
     let is_lock = matches!(code, RequestCode::LockBatchMq | RequestCode::UnlockBatchMq);
     let lock = (takes_over && is_lock).then(|| (call.peer.holder(), request.clone()));
     ServiceOutcome::Later(Box::pin(async move {
-        let own = (code == RequestCode::QueryConsumerOffset).then(|| request.clone());
-        match (call_master(&broker, request, is_one_way, now).await, own) {
-            (Some(mut answer), _) => {
-                if let Some((holder, request)) = &lock {
-                    lock::copy_from_master(&broker, holder, request, &answer);
-                }
-                if let Some(at) = answer.fields.remove(REWIND_POSITION_FIELD) {
-                    broker.metadata_log().follow_up_to(at.parse().unwrap_or(0));
-                }
-                // A client may use a new user here at once, so this follower reads the change first.
-                let at =
-                    answer.fields.remove(METADATA_POSITION_FIELD).and_then(|at| at.parse().ok());
-                for _ in 0..MASTER_LOOKUP_TIMEOUT_MS / APPLY_POLL_INTERVAL_MS {
-                    if at <= Some(broker.tables.records_read()) || broker.is_master() {
-                        break;
-                    }
-                    broker.clock.sleep(APPLY_POLL_INTERVAL_MS).await;
-                }
-                answer
-            }
-            // Consumers can go on reading while most members of a group are down. The offset that
-            // is known here may be older.
-            (None, Some(own)) => offset::local_offset(&broker, &own),
-            (None, None) => RequestError::NoMaster.answer(),
+        let Some(mut answer) = call_master(&broker, request, is_one_way, now).await else {
+            return RequestError::NoMaster.answer();
+        };
+        if let Some((holder, request)) = &lock {
+            lock::copy_from_master(&broker, holder, request, &answer);
         }
+        if let Some(at) = answer.fields.remove(REWIND_POSITION_FIELD) {
+            broker.metadata_log().follow_up_to(at.parse().unwrap_or(0));
+        }
+        // A client may use a new user here at once, so this follower reads the change first.
+        let at = answer.fields.remove(METADATA_POSITION_FIELD).and_then(|at| at.parse().ok());
+        for _ in 0..MASTER_LOOKUP_TIMEOUT_MS / APPLY_POLL_INTERVAL_MS {
+            if at <= Some(broker.tables.records_read()) || broker.is_master() {
+                break;
+            }
+            broker.clock.sleep(APPLY_POLL_INTERVAL_MS).await;
+        }
+        answer
     }))
 }
 
@@ -108,9 +101,12 @@ async fn call_master(
 ) -> Option<Command> {
     let polls: i64 = request.fields.get("pollTime").and_then(|ms| ms.parse().ok()).unwrap_or(0);
     let timeout_ms = RESPONSE_TIMEOUT_MS.saturating_add(polls.clamp(0, 60_000));
+    // Older clients take any error for "this group has no offset", and start at the end of the queue.
+    // They ask again only after a time-out, so this request waits longer than they do.
+    let asks_offset = request.code == RequestCode::QueryConsumerOffset as i32;
     // A takeover ends with a master, so a client with a long time limit gains by waiting.
-    let lookup_timeout_ms =
-        if broker.role.takes_over() { RESPONSE_TIMEOUT_MS } else { MASTER_LOOKUP_TIMEOUT_MS };
+    let waits_long = asks_offset || broker.role.takes_over();
+    let lookup_timeout_ms = if waits_long { RESPONSE_TIMEOUT_MS } else { MASTER_LOOKUP_TIMEOUT_MS };
     let give_up = broker.clock.monotonic(now).plus(lookup_timeout_ms);
     loop {
         let changed = broker.role_changed();
@@ -136,6 +132,7 @@ async fn call_master(
                         return Some(answer);
                     }
                     Ok(_) | Err(RpcError::NotSent(_)) => RETRY_DELAY_MS,
+                    Err(RpcError::NoAnswer(_)) if asks_offset => RETRY_DELAY_MS,
                     Err(RpcError::NoAnswer(cause)) => {
                         return Some(RequestError::MasterUnreachable { master, cause }.answer());
                     }

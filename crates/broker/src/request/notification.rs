@@ -17,14 +17,14 @@ use skua_protocol::{Command, Millis, ResponseCode};
 use skua_store::{ExtraFilters, ReadLimits, ReadStatus};
 use skua_tiered::PendingRead;
 
-use super::bounds::{max_of, min_of};
+use super::bounds::{check_read, high_watermark_of, min_of};
 use super::context::{HandlerOutcome, HandlerResult, RequestContext, check_kept};
 use super::pop::{check_topic_and_group, has_messages, park_in, retry_topics};
 use super::retries::RetryUser;
 use crate::broker::Broker;
 use crate::broker::messages::MessageReader;
 use crate::client::sender;
-use crate::error::RequestError;
+use crate::error::{QueueUnavailable, RequestError};
 use crate::filter::MessageFilter;
 use crate::group_queue::GroupQueue;
 use crate::lite::clients::BrokerView;
@@ -202,6 +202,7 @@ pub(crate) fn peek(call: &RequestContext<'_>, request: Command) -> HandlerResult
         most: usize::try_from(header.max_msg_nums).unwrap_or(0),
         messages: 0,
         rest: 0,
+        unavailable: None,
         body: BytesMut::new(),
     };
     match header.queue_id {
@@ -210,6 +211,9 @@ pub(crate) fn peek(call: &RequestContext<'_>, request: Command) -> HandlerResult
     }
     if let Some(retry) = retry_topics(broker, &header.topic, &header.consumer_group).first() {
         peeked.topic(retry)?;
+    }
+    if let Some(cause) = peeked.unavailable.filter(|_| peeked.messages == 0) {
+        return Err(cause.into());
     }
     let (code, status) = match peeked.messages {
         0 => (ResponseCode::PullNotFound, ReadStatus::NoMessageInQueue),
@@ -229,6 +233,7 @@ struct PeekContext<'a> {
     most: usize,
     messages: usize,
     rest: i64,
+    unavailable: Option<QueueUnavailable>,
     body: BytesMut,
 }
 
@@ -245,7 +250,8 @@ impl PeekContext<'_> {
         let committed =
             broker.tables.offsets.committed(GroupQueue { topic: name, group: self.group, queue });
         let offset = committed.unwrap_or_else(|| min_of(broker, name, queue));
-        self.rest = self.rest.saturating_add(max_of(broker, name, queue).saturating_sub(offset));
+        self.rest =
+            self.rest.saturating_add(high_watermark_of(broker, name, queue).saturating_sub(offset));
         if self.messages >= self.most || self.body.len() >= RESPONSE_LEN_SOFT_MAX {
             return Ok(());
         }
@@ -265,6 +271,8 @@ impl PeekContext<'_> {
         if matches!(read.status, ReadStatus::OffsetTooSmall | ReadStatus::OffsetOverflowBadly) {
             read = read_at(read.next_offset)?;
         }
+        self.unavailable =
+            check_read(broker, (name, queue), offset, &read).err().or(self.unavailable);
         self.messages += read.count as usize;
         self.body.extend_from_slice(&read.body);
         Ok(())

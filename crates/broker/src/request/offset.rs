@@ -13,10 +13,11 @@ use skua_protocol::{Command, Millis, ResponseCode, json};
 use skua_store::BoundaryType;
 use skua_tiered::PendingRead;
 
-use super::bounds::{exact_min_of, max_of, min_of, offset_at, readable, readable_max_of};
+use super::bounds::{
+    check_start, end_of, exact_min_of, high_watermark_of, min_of, start_at_end, start_at_time,
+};
 use super::context::{HandlerOutcome, HandlerResult, RequestContext, reply};
 use super::{start_offsets, to_client};
-use crate::broker::Broker;
 use crate::broker::messages::MessageReader;
 use crate::consumer_offsets::RESPONSE_LEN_MAX;
 use crate::error::RequestError;
@@ -33,10 +34,10 @@ pub(crate) fn query(call: &RequestContext<'_>, request: Command) -> HandlerOutco
     let QueryConsumerOffset { consumer_group, topic, queue_id, set_zero_if_not_found } = header;
     let key = GroupQueue { topic: &*topic, group: &*consumer_group, queue: queue_id };
     // This loads the queue, which corrects an offset after its end.
-    max_of(broker, &topic, queue_id);
+    high_watermark_of(broker, &topic, queue_id);
     broker.tables.offsets.log_committed(key);
     Ok(match broker.tables.offsets.committed(key) {
-        Some(offset) if offset >= 0 => reply(found(readable(broker, &topic, queue_id, offset))),
+        Some(offset) if offset >= 0 => reply(found(offset)),
         _ if set_zero_if_not_found == Some(false) => reply(Err(RequestError::OffsetUnknown)),
         _ => call.blocking(move |broker| {
             let key = GroupQueue { topic: &*topic, group: &*consumer_group, queue: queue_id };
@@ -46,21 +47,6 @@ pub(crate) fn query(call: &RequestContext<'_>, request: Command) -> HandlerOutco
             )
         }),
     })
-}
-
-/// The offset that this broker knows, if it finds no leader of its group.
-pub(crate) fn local_offset(broker: &Broker, request: &Command) -> Command {
-    let answer = request.header().map_err(RequestError::from).and_then(|header| {
-        let QueryConsumerOffset { consumer_group, topic, queue_id, .. } = header;
-        let key = GroupQueue { topic: &*topic, group: &*consumer_group, queue: queue_id };
-        match broker.tables.offsets.committed(key) {
-            Some(offset) if offset >= 0 && !broker.lacks_deletion_of(&topic) => {
-                Ok(Command::success().with_header(&QueryConsumerOffsetResponse { offset }))
-            }
-            _ => Err(RequestError::NoMaster),
-        }
-    });
-    answer.unwrap_or_else(|error| error.answer())
 }
 
 /// Commits a group's offset. An offset that goes back is flushed before the answer, like a reset.
@@ -131,7 +117,7 @@ fn commit(
 pub(crate) fn max(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let broker = call.broker;
     let header: GetMaxOffset = request.header()?;
-    let offset = readable_max_of(broker, &header.topic, header.queue_id);
+    let offset = start_at_end(broker, &header.topic, header.queue_id)?;
     Ok(Command::success().with_header(&GetMaxOffsetResponse { offset }))
 }
 
@@ -151,7 +137,7 @@ pub(crate) fn by_time(call: &RequestContext<'_>, request: Command) -> HandlerRes
     let lite = header.lite_topic.as_deref().filter(|name| !name.trim().is_empty());
     let lite = lite.and_then(|name| lite::queue_name(&header.topic, name));
     let topic = lite.as_deref().unwrap_or(&header.topic);
-    let offset = offset_at(broker, topic, header.queue_id, time, boundary)?;
+    let offset = start_at_time(broker, topic, header.queue_id, time, boundary)??;
     Ok(Command::success().with_header(&SearchOffsetByTimestampResponse { offset }))
 }
 
@@ -208,25 +194,26 @@ pub(crate) fn reset(call: &RequestContext<'_>, request: Command) -> HandlerResul
         return Err(RequestError::CommitQueue { queue, topic: topic.to_owned() });
     }
     let by_time = |queue: i32| match header.timestamp {
-        time @ 0.. => offset_at(broker, topic, queue, Millis(time), BoundaryType::Lower),
-        _ => Ok(readable_max_of(broker, topic, queue)),
+        time @ 0.. => start_at_time(broker, topic, queue, Millis(time), BoundaryType::Lower),
+        _ => Ok(start_at_end(broker, topic, queue)),
     };
     let targets: Vec<(i32, i64)> = match (header.queue_id, header.offset) {
         (Some(queue @ 0..), Some(offset)) if offset != -1 => {
-            let (min, max) = (min_of(broker, topic, queue), readable_max_of(broker, topic, queue));
+            let (min, max) = (min_of(broker, topic, queue), end_of(broker, topic, queue)?);
             if offset < min || offset > max + 1 {
                 let text =
                     format!("Target offset {offset} not in consume queue range [{min}-{max}]");
                 return Err(RequestError::Other(text));
             }
+            check_start(broker, topic, queue, offset.min(max))?;
             vec![(queue, offset)]
         }
-        (Some(queue @ 0..), _) => vec![(queue, by_time(queue)?)],
+        (Some(queue @ 0..), _) => vec![(queue, by_time(queue)??)],
         _ => {
             let (mut targets, mut last_pending) = (Vec::new(), None);
             for queue in 0..config.config.read_queue_nums.get() {
                 match by_time(queue) {
-                    Ok(offset) => targets.push((queue, offset)),
+                    Ok(offset) => targets.push((queue, offset?)),
                     // The searches of all queues run at the same time.
                     Err(pending) => {
                         last_pending.replace(pending).into_iter().for_each(PendingRead::start)

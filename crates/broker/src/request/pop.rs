@@ -12,11 +12,12 @@ use skua_protocol::request::{PopMessage, PopMessageResponse};
 use skua_protocol::service::{Peer, ServiceOutcome};
 use skua_protocol::{Command, Millis, names};
 
+use super::bounds::READ_RETRY_DELAY_MS;
 use super::context::{HandlerOutcome, HandlerResult, RequestContext, check_kept};
 use super::fetching;
 use super::pull::filter::may_filter_by;
 use crate::broker::Broker;
-use crate::error::RequestError;
+use crate::error::{QueueUnavailable, RequestError};
 use crate::filter::{MessageFilter, SubscriptionTooLong};
 use crate::group_queue::GroupQueue;
 use crate::long_poll::{PollOwner, WakeReason};
@@ -403,6 +404,7 @@ async fn wait(
     let (mut last, mut parked, mut tries) = (first, parked, 0);
     loop {
         let mut pins = None;
+        let is_unreadable = last.unavailable == Some(QueueUnavailable::Unreadable);
         let why = match (last.fetch.take(), parked.take()) {
             (Some(fetch), _) => match fetching::for_poll(&broker, fetch, pop.deadline).await {
                 Ok(fetched) => {
@@ -414,7 +416,9 @@ async fn wait(
             // There may be a message that this pop cannot have. Pause from time to time, so that it
             // does not try without end.
             (None, Some((ticket, woken)))
-                if !last.busy && tries % ATTEMPTS_BEFORE_BACKOFF != ATTEMPTS_BEFORE_BACKOFF - 1 =>
+                if !last.busy
+                    && !is_unreadable
+                    && tries % ATTEMPTS_BEFORE_BACKOFF != ATTEMPTS_BEFORE_BACKOFF - 1 =>
             {
                 let mut parking =
                     SuspendedPopGuard { broker: &broker, pop: &pop, ticket, is_over: false };
@@ -423,7 +427,9 @@ async fn wait(
                 why
             }
             (None, parked) => {
-                broker.clock.sleep(BUSY_RETRY_DELAY_MS).await;
+                let now = broker.clock.monotonic(broker.clock.now());
+                let left_ms = pop.deadline.filter(|_| is_unreadable).map_or(0, |at| at.since(now));
+                broker.clock.sleep(left_ms.clamp(BUSY_RETRY_DELAY_MS, READ_RETRY_DELAY_MS)).await;
                 if let Some((ticket, _)) = parked {
                     // Remove the pop, because it must not use up a wake-up that another pop waits
                     // for.

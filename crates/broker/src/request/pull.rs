@@ -19,7 +19,7 @@ use skua_protocol::{Command, Millis, QueueId, RequestCode, ResponseCode};
 use skua_store::{ConsumeQueueEntry, ExtraFilters, ReadLimits, ReadResult, ReadStatus, is_lmq};
 use skua_tiered::PendingRead;
 
-use super::bounds::{max_of, min_of, readable_max_of};
+use super::bounds::{READ_RETRY_DELAY_MS, check_read, end_of, high_watermark_of, min_of};
 use super::context::RequestContext;
 use super::fetching;
 use super::retries::RetryUser;
@@ -27,9 +27,10 @@ use crate::broker::Broker;
 use crate::broker::messages::MessageReader;
 use crate::broker::metadata_log::COMMIT_TIMEOUT_MS;
 use crate::client::sender;
-use crate::error::RequestError;
+use crate::error::{QueueUnavailable, RequestError};
 use crate::filter::{MessageFilter, SubscriptionTooLong};
 use crate::group_queue::GroupQueue;
+use crate::held::HoldReason;
 use crate::long_poll::{LongPoll, PollOwner, PullPosition, WakeReason};
 use crate::oneshot::oneshot;
 use crate::replication::Wait;
@@ -109,7 +110,7 @@ fn start(
     }
     let is_long = !may_block && is_long(broker, &pull);
     if broker.slave().has_old_queues() || broker.lacks_deletion_of(&header.topic) {
-        return nothing_yet(broker, &pull, STALE_SLAVE_RETRY_DELAY_MS, now);
+        return unavailable(broker, &pull, QueueUnavailable::Stale, now);
     }
     if may_block {
         let found = read(broker, &pull);
@@ -134,7 +135,7 @@ const FILTERED_IN_PLACE_MAX: i64 = 64;
 /// Whether a pull may have to read many records before it finds its messages.
 fn is_long(broker: &Broker, pull: &PullRequest) -> bool {
     pull.needs_records()
-        && max_of(broker, &pull.topic.config.topic_name, pull.queue.0 as i32)
+        && high_watermark_of(broker, &pull.topic.config.topic_name, pull.queue.0 as i32)
             .saturating_sub(pull.from)
             > FILTERED_IN_PLACE_MAX
 }
@@ -363,24 +364,20 @@ fn first_attempt(
         broker.tables.offsets.commit(key, offset, now);
         broker.scheduler().wake_to_save_offsets(now);
     }
-    let Some(read) = without_held(broker, &pull, read) else {
-        let is_paused = broker.tables.pause.log_end().is_some();
-        return nothing_yet(
-            broker,
-            &pull,
-            if is_paused { PAUSED_RETRY_DELAY_MS } else { METADATA_APPLY_RETRY_DELAY_MS },
-            now,
-        );
+    let answer = without_held(broker, &pull, read).map(|read| answer_of(broker, &pull, read, now));
+    let awaits_arrival = match &answer {
+        Ok(answer) => answer.code == ResponseCode::PullNotFound as i32,
+        Err(cause) => *cause == QueueUnavailable::Held(HoldReason::Slave),
     };
-    let answer = answer_of(broker, &pull, read, now);
-    match pull.suspend_ms {
-        Some(suspend_ms) if answer.code == ResponseCode::PullNotFound as i32 => {
+    match (pull.suspend_ms, answer) {
+        (Some(suspend_ms), _) if awaits_arrival => {
             park(broker, peer, pull, broker.clock.monotonic(now).plus(suspend_ms.max(0)), is_ahead)
         }
-        _ if is_ahead && answer.code == ResponseCode::PullOffsetMoved as i32 => {
+        (_, Ok(answer)) if is_ahead && answer.code == ResponseCode::PullOffsetMoved as i32 => {
             if_still_master(broker, pull, answer, now)
         }
-        _ => ServiceOutcome::Reply(answer),
+        (_, Ok(answer)) => ServiceOutcome::Reply(answer),
+        (_, Err(cause)) => unavailable(broker, &pull, cause, now),
     }
 }
 
@@ -393,14 +390,14 @@ fn if_still_master(
 ) -> ServiceOutcome {
     let leads = match broker.confirm_master() {
         Wait::Ready(true) => return ServiceOutcome::Reply(moved),
-        Wait::Ready(false) => return nothing_yet(broker, &pull, STALE_SLAVE_RETRY_DELAY_MS, now),
+        Wait::Ready(false) => return unavailable(broker, &pull, QueueUnavailable::Stale, now),
         Wait::Later(leads) => leads,
     };
     let broker = broker.clone();
     ServiceOutcome::Later(Box::pin(async move {
         match select(leads, broker.clock.sleep(COMMIT_TIMEOUT_MS)).await {
             Either::Left((true, _)) => moved,
-            _ => nothing(&broker, &pull, broker.clock.now()),
+            _ => ask_again(&broker, &pull, QueueUnavailable::Stale, broker.clock.now()),
         }
     }))
 }
@@ -435,18 +432,30 @@ fn way_back(broker: &Broker, pull: &PullRequest) -> Option<(i64, ReadStatus)> {
     Some((next, how))
 }
 
-/// Removes the messages that consumers must not pull yet. `None` if the pull begins with those.
-fn without_held(broker: &Broker, pull: &PullRequest, mut read: ReadResult) -> Option<ReadResult> {
+/// Removes the messages that consumers must not pull yet. Fails if the pull begins with those.
+fn without_held(
+    broker: &Broker,
+    pull: &PullRequest,
+    mut read: ReadResult,
+) -> Result<ReadResult, QueueUnavailable> {
+    let (topic, queue) = (&*pull.topic.config.topic_name, pull.queue.0 as i32);
+    check_read(broker, (topic, queue), pull.from, &read)?;
+    if broker.store.held_for_slave().is_some() {
+        read.max_offset = end_of(broker, topic, queue)?;
+    }
     let guard = broker.loss_guard();
-    let Some(held_from) = guard.held_from() else { return Some(read) };
-    let end = guard.end_at(&pull.topic.config.topic_name, pull.queue, held_from)?.0 as i64;
+    let Some(held_from) = guard.held_from() else { return Ok(read) };
+    let end =
+        guard.end_at(topic, pull.queue, held_from).ok_or(QueueUnavailable::Unreadable)?.0 as i64;
     if read.next_offset.min(read.max_offset) <= end {
-        read.max_offset = read.max_offset.min(end);
-        return Some(read);
+        return Ok(read);
     }
     if pull.from >= end {
         broker.tables.pause.note_pull();
-        return None;
+        let pause = broker.held_from(HoldReason::Pause);
+        return Err(
+            pause.map_or(QueueUnavailable::Changed, |_| QueueUnavailable::Held(HoldReason::Pause))
+        );
     }
     let (mut len, mut count) = (0, 0);
     while let Ok(record) = Record::parse_with(&read.body[len..], false)
@@ -456,7 +465,7 @@ fn without_held(broker: &Broker, pull: &PullRequest, mut read: ReadResult) -> Op
     }
     read.body.truncate(len);
     let status = if count > 0 { ReadStatus::Found } else { ReadStatus::NoMatchedMessage };
-    Some(ReadResult { status, next_offset: end, max_offset: end, count, ..read })
+    Ok(ReadResult { status, next_offset: end, count, ..read })
 }
 
 /// `is_ahead`: the pull starts after the end of this broker's queue.
@@ -482,7 +491,8 @@ fn park(
         return refuse(&RequestError::TooManySuspended { parked, limit });
     };
     // A message may have arrived since the attempt, or the broker may have begun to stop.
-    let arrived = broker.is_stopping() || max_of(broker, topic, pull.queue.0 as i32) > pull.from;
+    let arrived =
+        broker.is_stopping() || high_watermark_of(broker, topic, pull.queue.0 as i32) > pull.from;
     if let Some(parked) = arrived.then(|| polls.take(ticket)).flatten() {
         parked.wake(WakeReason::Arrival);
     }
@@ -499,50 +509,66 @@ fn park(
                 RequestError::TooManySuspended { parked: limit, limit }.answer()
             }
             // The offset may be from before a loss. The consumer's next pull is checked for that.
-            _ if is_ahead => nothing(&broker, &pull, broker.clock.now()),
+            _ if is_ahead => {
+                ask_again(&broker, &pull, QueueUnavailable::Changed, broker.clock.now())
+            }
             _ if broker.tables.topics.is_unreadable(&pull.topic.name) => {
                 RequestError::TopicNotReadable(pull.topic.name.to_string()).answer()
             }
             // The message that woke the pull is new, so it is still in memory.
             WakeReason::Arrival | WakeReason::Timeout | WakeReason::Shutdown => {
-                match read(&broker, &pull).ok().and_then(|read| without_held(&broker, &pull, read))
-                {
-                    Some(read) => answer_of(&broker, &pull, read, broker.clock.now()),
-                    None => nothing(&broker, &pull, broker.clock.now()),
+                let read = read(&broker, &pull).map_err(|_| QueueUnavailable::Changed);
+                match read.and_then(|read| without_held(&broker, &pull, read)) {
+                    Ok(read) => answer_of(&broker, &pull, read, broker.clock.now()),
+                    Err(cause) => ask_again(&broker, &pull, cause, broker.clock.now()),
                 }
             }
         }
     }))
 }
 
-/// How long a consumer waits before it asks a slave again whose queues are too old.
-const STALE_SLAVE_RETRY_DELAY_MS: i64 = 200;
-/// The same during a pause after a loss, and while a replica applies a record of tables.
-const PAUSED_RETRY_DELAY_MS: i64 = 500;
+/// How long a pull waits before its consumer asks again for held messages.
+const HELD_RETRY_DELAY_MS: i64 = 500;
+/// The same while a replica applies a record of tables.
 const METADATA_APPLY_RETRY_DELAY_MS: i64 = 10;
 
-/// Tells the consumer that there is no new message, and sends it to the master if there is one.
-fn nothing(broker: &Broker, pull: &PullRequest, now: Millis) -> Command {
-    let nothing = PullResult {
-        code: ResponseCode::PullNotFound,
-        status: ReadStatus::NoMessageInQueue.name(),
+/// The answer to a pull that cannot be served yet. Clients repeat a pull at once after
+/// `PULL_RETRY_IMMEDIATELY`. So a pull that may not wait gets an error, if the cause can last.
+fn ask_again(broker: &Broker, pull: &PullRequest, cause: QueueUnavailable, now: Millis) -> Command {
+    if pull.suspend_ms.is_none() && cause != QueueUnavailable::Changed {
+        return RequestError::from(cause).answer();
+    }
+    let end = end_of(broker, &pull.topic.config.topic_name, pull.queue.0 as i32);
+    // The end of a stale queue may be that of a deleted topic.
+    let end = end.ok().filter(|_| cause != QueueUnavailable::Stale);
+    let again = PullResult {
+        code: ResponseCode::PullRetryImmediately,
+        status: ReadStatus::NoMatchedMessage.name(),
         next_offset: pull.from,
         min_offset: 0,
-        max_offset: pull.from,
+        max_offset: end.unwrap_or(0).max(pull.from),
         count: 0,
         bytes: 0,
         is_far_behind: false,
     };
-    answer(broker, pull, &nothing, now)
+    answer(broker, pull, &again, now).with_remark(cause.to_string())
 }
 
-/// Like [`nothing`], after a pause.
-fn nothing_yet(broker: &Broker, pull: &PullRequest, pause_ms: i64, now: Millis) -> ServiceOutcome {
-    let answer = nothing(broker, pull, now);
-    if answer.code != ResponseCode::PullNotFound as i32 || pull.suspend_ms.is_none() {
-        return ServiceOutcome::Reply(answer);
-    }
-    let sleep = broker.clock.sleep(pause_ms.min(pull.suspend_ms.unwrap_or(0)));
+/// Like [`ask_again`], after a delay if the pull may wait.
+fn unavailable(
+    broker: &Broker,
+    pull: &PullRequest,
+    cause: QueueUnavailable,
+    now: Millis,
+) -> ServiceOutcome {
+    let answer = ask_again(broker, pull, cause, now);
+    let Some(suspend_ms) = pull.suspend_ms else { return ServiceOutcome::Reply(answer) };
+    let delay_ms = match cause {
+        QueueUnavailable::Held(_) => HELD_RETRY_DELAY_MS,
+        QueueUnavailable::Unreadable | QueueUnavailable::Stale => READ_RETRY_DELAY_MS,
+        QueueUnavailable::Changed => METADATA_APPLY_RETRY_DELAY_MS,
+    };
+    let sleep = broker.clock.sleep(delay_ms.min(suspend_ms));
     ServiceOutcome::Later(Box::pin(async move {
         sleep.await;
         answer
@@ -563,7 +589,7 @@ fn sent_to(
         status: how.name(),
         next_offset: offset,
         min_offset: min_of(broker, topic, queue),
-        max_offset: readable_max_of(broker, topic, queue),
+        max_offset: end_of(broker, topic, queue).unwrap_or(offset),
         count: 0,
         bytes: 0,
         is_far_behind: false,
@@ -706,13 +732,13 @@ fn answer(broker: &Broker, pull: &PullRequest, found: &PullResult, now: Millis) 
 fn code_of(status: ReadStatus, from: i64) -> ResponseCode {
     match status {
         ReadStatus::Found => ResponseCode::Success,
-        ReadStatus::NoMatchedMessage | ReadStatus::MessageWasRemoving => {
-            ResponseCode::PullRetryImmediately
-        }
+        ReadStatus::NoMatchedMessage
+        | ReadStatus::MessageWasRemoving
+        | ReadStatus::OffsetFoundNull => ResponseCode::PullRetryImmediately,
         ReadStatus::NoMatchedLogicQueue | ReadStatus::NoMessageInQueue if from == 0 => {
             ResponseCode::PullNotFound
         }
-        ReadStatus::OffsetOverflowOne | ReadStatus::OffsetFoundNull => ResponseCode::PullNotFound,
+        ReadStatus::OffsetOverflowOne => ResponseCode::PullNotFound,
         ReadStatus::NoMatchedLogicQueue
         | ReadStatus::NoMessageInQueue
         | ReadStatus::OffsetOverflowBadly

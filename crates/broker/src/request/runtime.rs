@@ -10,6 +10,7 @@ use skua_store::{Store, UncheckedRecord};
 
 use super::context::{HandlerResult, RequestContext};
 use crate::broker::expiry::ExpiryTracker;
+use crate::held::HoldReason;
 use crate::role::Role;
 use crate::stats::SendFailure;
 
@@ -105,12 +106,15 @@ pub(crate) fn info(call: &RequestContext<'_>, request: Command) -> HandlerResult
         put(names::GRPC_CLIENTS, broker.grpc_clients().to_string());
     }
     let positive = |count: usize| (count > 0).then(|| count.to_string());
+    let held = |reason| broker.held_messages(reason).map(|count| count.to_string());
     let causes = broker.why_not_ready();
     let failed = counters.failed_sends.recent(broker.clock.monotonic(now));
     for (name, value) in [
         (names::NOT_READY_KEY, (!causes.is_empty()).then(|| json::to_string(&causes))),
         (names::FAILED_SENDS_KEY, (!failed.is_empty()).then(|| json::to_string(&failed))),
         (names::UNFLUSHED_MILLIS_KEY, broker.unflushed_ms(now).map(|ms| ms.to_string())),
+        (names::HELD_FOR_SLAVE_KEY, held(HoldReason::Slave).filter(|count| count != "0")),
+        (names::HELD_FOR_PAUSE_KEY, held(HoldReason::Pause)),
         (names::SKUA_VERSION, Some(env!("CARGO_PKG_VERSION").to_owned())),
         (names::PERMISSION_KEY, Some(broker.permission().to_string())),
         (names::CLOCK_MILLIS_KEY, Some(now.0.to_string())),

@@ -13,7 +13,7 @@ use skua_protocol::body::{ConsumeFromWhere, ConsumeType, ConsumerData, MessageMo
 use skua_protocol::names::RETRY_PREFIX;
 use skua_store::{ReadLimits, ReadStatus};
 
-use super::bounds::{min_of, readable_max_of};
+use super::bounds::{first_paused, high_watermark_of, min_of};
 use crate::broker::Broker;
 use crate::group_queue::GroupQueue;
 
@@ -55,7 +55,9 @@ pub(crate) fn of_new_group(broker: &Broker, key: GroupQueue<&str>) -> Option<i64
         return None;
     }
     // Read the end first. A message that arrives now is then after it.
-    let max = readable_max_of(broker, topic, queue);
+    // The group starts before all held messages, so that it need not wait for an answer.
+    let max = high_watermark_of(broker, topic, queue);
+    let max = first_paused(broker, topic, queue).map_or(max, |first| first.min(max));
     let min = min_of(broker, topic, queue);
     if min >= max {
         // The queue is empty, so every start is the same offset.

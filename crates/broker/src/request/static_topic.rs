@@ -13,7 +13,7 @@ use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json, names};
 use skua_store::BoundaryType;
 
-use super::bounds::offset_at;
+use super::bounds::start_at_time;
 use super::context::{HandlerResult, RequestContext, reply};
 use super::fetching::until_fetched;
 use super::handler_spec::{HandlerSpec, LogicalQueue, QueueOperation};
@@ -275,7 +275,7 @@ impl LogicalQueueRequest<'_> {
         let boundary = if upper { BoundaryType::Upper } else { BoundaryType::Lower };
         ServiceOutcome::Blocking(Box::new(move || {
             let here = move |broker: &Broker, item: &Item| {
-                offset_at(broker, &topic, item.queue_id, Millis(timestamp), boundary)
+                start_at_time(broker, &topic, item.queue_id, Millis(timestamp), boundary)
             };
             let local: Vec<_> =
                 items.iter().map(|item| (item.bname == own).then(|| here(&broker, item))).collect();
@@ -296,10 +296,14 @@ impl LogicalQueueRequest<'_> {
                             asked.fields.set("queueId", item.queue_id.to_string());
                             let answer = forward(&broker, item, asked).await;
                             match answer.header::<SearchOffsetByTimestampResponse>() {
-                                Ok(header) => header.offset,
+                                Ok(header) => Ok(header.offset),
                                 Err(_) => return answer,
                             }
                         }
+                    };
+                    let physical = match physical {
+                        Ok(offset) => offset,
+                        Err(cause) => return RequestError::from(cause).answer(),
                     };
                     found = item.logical(physical);
                     if !item.has_end() || physical < item.end_offset {

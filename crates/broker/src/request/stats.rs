@@ -12,7 +12,7 @@ use skua_protocol::request::{
 };
 use skua_protocol::{Command, Millis, json};
 
-use super::bounds::{exact_min_of, max_of, min_of};
+use super::bounds::{end_of, exact_min_of, high_watermark_of, min_of};
 use super::context::{HandlerOutcome, HandlerResult, RequestContext};
 use super::fetching::{OptionalFetches, with_optional};
 use crate::broker::Broker;
@@ -43,8 +43,9 @@ fn topic_offsets(
         ..TopicStats::default()
     };
     for queue_id in 0..config.write_queue_nums.get().max(config.read_queue_nums.get()) {
-        let max_offset = max_of(broker, &config.topic_name, queue_id);
-        let last = stored_at(broker, optional, &config.topic_name, queue_id, max_offset - 1);
+        let max_offset = end_of(broker, &config.topic_name, queue_id)?;
+        let newest = high_watermark_of(broker, &config.topic_name, queue_id) - 1;
+        let last = stored_at(broker, optional, &config.topic_name, queue_id, newest);
         let min = optional.take(exact_min_of(broker, &config.topic_name, queue_id));
         let offset = TopicOffset {
             last_update_timestamp: last.unwrap_or(0),
@@ -115,7 +116,7 @@ fn progress(
             &topic,
             topic.config.read_queue_nums.get(),
             &mut stats,
-        );
+        )?;
     }
     Ok(Command::success().with_body(stats.to_json()))
 }
@@ -145,7 +146,7 @@ fn add_consumed(
     topic: &Topic,
     queues: i32,
     stats: &mut ConsumeStats,
-) {
+) -> Result<(), RequestError> {
     let name = &topic.config.topic_name;
     let counted = topic.stats.find_group(group);
     stats.consume_tps +=
@@ -155,7 +156,7 @@ fn add_consumed(
         let consumer_offset = broker.tables.offsets.committed(key).unwrap_or(-1).max(0);
         let pulled = broker.tables.offsets.pulled(key).unwrap_or(-1);
         let offset = ConsumeOffset {
-            broker_offset: max_of(broker, name, queue_id),
+            broker_offset: end_of(broker, name, queue_id)?,
             consumer_offset,
             last_timestamp: stored_at(broker, optional, name, queue_id, consumer_offset - 1)
                 .unwrap_or(0),
@@ -165,6 +166,7 @@ fn add_consumed(
         let queue = MessageQueue { broker_name, queue_id, topic: name.clone() };
         stats.offset_table.insert(queue, offset);
     }
+    Ok(())
 }
 
 /// The progress of all groups, for ordered topics only if the request says so. Java: leaves out
@@ -206,7 +208,7 @@ fn progress_of_all(
                 &topic,
                 topic.config.write_queue_nums.get(),
                 &mut stats,
-            );
+            )?;
             for offset in stats.offset_table.values_mut() {
                 offset.pull_offset = 0;
                 // A client may commit any offset.
@@ -240,7 +242,8 @@ fn time_spans(
     };
     let mut spans = ConsumeTimeSpans::default();
     for queue_id in 0..topic.config.write_queue_nums.get() {
-        let max = max_of(broker, name, queue_id);
+        // The times of messages that wait for a slave cannot be read yet.
+        let max = high_watermark_of(broker, name, queue_id);
         let consumed = broker
             .tables
             .offsets

@@ -14,7 +14,7 @@ use skua_protocol::service::{PeerError, ServiceOutcome};
 use skua_protocol::{Command, Millis, json};
 use skua_store::BoundaryType;
 
-use super::bounds::{offset_at, readable_max_of};
+use super::bounds::{start_at_end, start_at_time};
 use super::context::{HandlerOutcome, HandlerResult, RequestContext, reply};
 use crate::broker::Broker;
 use crate::broker::denied::open_message;
@@ -114,8 +114,8 @@ pub(crate) fn reset_offsets(
             return Err(RequestError::Other(format!("THe consumer group <{group}> not exist")));
         };
         let target = match header.timestamp {
-            -1 => readable_max_of(broker, topic, queue_id),
-            time => offset_at(broker, topic, queue_id, Millis(time), BoundaryType::Lower)?,
+            -1 => start_at_end(broker, topic, queue_id)?,
+            time => start_at_time(broker, topic, queue_id, Millis(time), BoundaryType::Lower)??,
         };
         let broker_name = broker.identity.name.clone();
         let queue = MessageQueue { broker_name, queue_id, topic: topic.to_owned() };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures_util::future::select_ok;
 use skua_protocol::request::{Notification, NotificationResponse, PopMessage};
-use skua_protocol::{Command, Millis};
+use skua_protocol::{Command, Millis, ResponseCode};
 
 use super::PopRequest;
 use crate::brokers::{Destination, RequiredTopicInfo};
@@ -53,7 +53,10 @@ impl Endpoint {
             let request = Command::request(&PopMessage { poll_time: 0, ..header.clone() });
             let outcome = self.start(caller, client, Destination::Named(&pop.broker), request)?;
             let answer = self.popped(client, &pop, outcome).await;
-            if !self.messages(&pop, &answer)?.is_empty() {
+            // A broker that holds its messages back must not hide those of the others.
+            let is_unavailable = answer.code == ResponseCode::ServiceNotAvailable as i32
+                && pop.header(&answer).is_ok();
+            if !is_unavailable && !self.messages(&pop, &answer)?.is_empty() {
                 return Ok((pop, answer));
             }
             match self.broker_with_messages(caller, client, header, brokers, until).await {

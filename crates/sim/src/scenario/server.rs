@@ -6,10 +6,12 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use skua_protocol::Millis;
+use skua_seeds::Random;
 use skua_store::Disk;
 use skua_store::disk::{CrashKind, DiskFaults, SimDisk, SyncStall};
 
 use super::{Scenario, logs};
+use crate::disk::{CallFault, FailingCalls};
 use crate::machine::{Machine, RunningBroker};
 
 /// The contents of files, by their paths.
@@ -186,6 +188,14 @@ impl Server {
     /// Makes syncs below a path wait for `ms` milliseconds.
     pub fn stall_disk(&self, below: &str, ms: i64) {
         self.machine.stall_disk(SyncStall { below: below.into(), saves_first: false }, ms);
+    }
+
+    /// Makes all reads below a path fail for `ms` milliseconds.
+    pub fn fail_reads(&self, below: &'static str, ms: i64) {
+        let fault = CallFault { calls: FailingCalls::Reads, below, one_in: 1, dice: Random(0) };
+        let machine = self.machine.clone();
+        self.sim.spawn(async move { machine.fail_calls(fault, ms).await });
+        self.sim.sleep(1);
     }
 
     pub fn fill_disk(&self) {

@@ -76,23 +76,6 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         matches: |it| it.logged(EVER, 0, r#"consumers have seen cause="a crash""#),
     },
     KnownFault {
-        name: "a failed read looks like the end of a queue",
-        seed: 17000000075948,
-        anomalies: &[StaleRead],
-        matches: |it| {
-            it.plan.faults.contains(&Fault::CallsFail) && it.is_during(Impairment::DiskFull)
-        },
-    },
-    KnownFault {
-        name: "a broker without a role answers with an old offset",
-        seed: 438,
-        anomalies: &[OffsetRewind],
-        matches: |it| {
-            // The broker first looks for a master for 2.5 s.
-            it.has(0, 0, |what| matches!(what, EventKind::OffsetRead { sent, .. } if it.violation.at - sent >= 2500))
-        },
-    },
-    KnownFault {
         name: "a slave cannot follow a master that was restored to before its first file",
         seed: 761,
         anomalies: OUTAGE,
@@ -122,12 +105,6 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         seed: 6378,
         anomalies: OUTAGE,
         matches: |it| it.logged(EVER, EVER, "and one copy is damaged"),
-    },
-    KnownFault {
-        name: "messages look absent during a pause",
-        seed: 31,
-        anomalies: &[StaleRead],
-        matches: |it| it.has(70_000, 0, |what| matches!(what, EventKind::PauseBegins { .. })),
     },
     KnownFault {
         name: "a transaction is given up while its producer is not connected",
@@ -267,11 +244,6 @@ impl Evidence<'_> {
         self.has(before, after, |what| {
             matches!(what, EventKind::Impaired { how: Impairment::Network, .. })
         })
-    }
-
-    fn is_during(&self, impairment: Impairment) -> bool {
-        // The answer needs a moment to reach its client.
-        self.events.iter().any(|event| matches!(event.what, EventKind::Impaired { how, ms, .. } if how == impairment && (event.at..event.at + ms + 100).contains(&self.violation.at)))
     }
 }
 

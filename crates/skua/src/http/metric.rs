@@ -101,6 +101,8 @@ metrics! {
     STUCK_QUEUES = gauge "skua_stuck_queues", "Queues in which a message waits while the offset of a connected group does not move";
     NEW_DEAD_LETTERS = gauge "skua_new_dead_letters", "Dead letters that nobody has sent again or dismissed";
     GROUP_FAULTS = gauge "skua_group_faults", "1 while the consumers of a group have this fault: subscriptions_differ, unordered or mixed";
+    MESSAGES_HELD = gauge "skua_messages_held", "Stored messages that consumers do not get yet";
+    CONSUMERS_PAUSED = gauge "skua_consumers_paused", "1 during the pause after a possible loss";
     ACCESS_RULES_NOT_ENFORCED = gauge "skua_access_rules_not_enforced", "Users whose rules have no effect, because authorizationEnabled is false";
     PRODUCER_CONNECTIONS = gauge "rocketmq_producer_connections", "Producer connections";
     PARKED_PULLS = gauge "skua_parked_pulls", "Pulls that wait for a message";

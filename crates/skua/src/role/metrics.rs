@@ -8,7 +8,9 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
 
 use skua_acl::Authorizer;
-use skua_broker::{Broker, BrokerMetrics, ConsumerLag, MessagesIn, MessagesOut, TopicMetric};
+use skua_broker::{
+    Broker, BrokerMetrics, ConsumerLag, HoldReason, MessagesIn, MessagesOut, TopicMetric,
+};
 use skua_namesrv::Namesrv;
 use skua_node::{RaftAdmin, Readiness, RegistrationStatus};
 use skua_protocol::latency::LatencyHistogram;
@@ -257,7 +259,7 @@ impl BrokerMetricsSource {
     }
 
     /// Only a master reports the faults of groups, so that each fault counts once.
-    fn of_conditions(&self) -> [MetricFamily; 5] {
+    fn of_conditions(&self) -> [MetricFamily; 7] {
         let node @ [cluster, node_type, node_id] = self.node();
         let is_master = self.broker.is_master();
         let mut stuck = MetricFamily::of(metric::STUCK_QUEUES);
@@ -289,7 +291,14 @@ impl BrokerMetricsSource {
             .with([cluster, node_type, node_id, ("address", &self.address)], u32::from(is_master));
         let rules = MetricFamily::of(metric::ACCESS_RULES_NOT_ENFORCED)
             .with(node, self.broker.rules_not_enforced());
-        [role, stuck, faults, dead_letters, rules]
+        let mut held = MetricFamily::of(metric::MESSAGES_HELD);
+        for reason in HoldReason::ALL {
+            let count = self.broker.held_messages(reason).unwrap_or(0);
+            held.add([cluster, node_type, node_id, ("reason", reason.name())], count);
+        }
+        let is_paused = self.broker.held_from(HoldReason::Pause).is_some();
+        let paused = MetricFamily::of(metric::CONSUMERS_PAUSED).with(node, u32::from(is_paused));
+        [role, stuck, faults, dead_letters, rules, held, paused]
     }
 
     /// Failed sends, deleted unread messages, and transactions that were given up.

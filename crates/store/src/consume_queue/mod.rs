@@ -374,11 +374,13 @@ impl ConsumeQueues {
         &self,
         topic: &str,
         ids: impl Iterator<Item = QueueId>,
+        with_undispatched: bool,
     ) -> Vec<Option<Range<u64>>> {
         let topics = read_lock(self.shard(topic));
         let queues = by_name::find(&topics, topic).map_or(&[][..], |queues| queues);
         let found = ids.map(|id| Some(&queues[position(queues, id).ok()?]));
-        found.map(|queue| queue.filter(|it| it.is_loaded()).map(|it| it.min()..it.max())).collect()
+        let end = |queue: &ConsumeQueue| if with_undispatched { queue.next() } else { queue.max() };
+        found.map(|queue| queue.filter(|it| it.is_loaded()).map(|it| it.min()..end(it))).collect()
     }
 
     /// Returns every loaded queue.

@@ -144,6 +144,7 @@ impl StoreControl {
             return before != u64::MAX;
         };
         let end = self.log.appended();
+        self.note_copies(held);
         if before == u64::MAX {
             self.watermark.hold(Some(end));
             return false;

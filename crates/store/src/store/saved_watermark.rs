@@ -23,6 +23,8 @@ const NO_LIMIT: u64 = u64::MAX;
 pub(super) struct SavedWatermark {
     /// Consumers get no record from here on, although it is dispatched; or [`NO_LIMIT`].
     withheld_from: AtomicU64,
+    /// The records before this offset have no copies on the way; [`NO_LIMIT`] while a slave is missing.
+    overdue_until: AtomicU64,
     /// The watermark in the file, or [`NO_LIMIT`]. It changes only under the lock of `state`.
     written: AtomicU64,
     state: Mutex<WatermarkFileState>,
@@ -36,7 +38,12 @@ struct WatermarkFileState {
 
 impl Default for SavedWatermark {
     fn default() -> Self {
-        Self { withheld_from: NO_LIMIT.into(), written: NO_LIMIT.into(), state: Mutex::default() }
+        Self {
+            withheld_from: NO_LIMIT.into(),
+            overdue_until: 0.into(),
+            written: NO_LIMIT.into(),
+            state: Mutex::default(),
+        }
     }
 }
 
@@ -69,7 +76,7 @@ impl Store {
     /// Saves whether there is a high watermark, after [`show_until`](crate::StoreControl::show_until) with the same
     /// `held`. If consumers may now get the withheld records, returns the topics of these records.
     pub fn save_high_watermark(&self, held: Option<PhysicalOffset>) -> BTreeSet<String> {
-        let SavedWatermark { withheld_from, written, state } = &self.saved_watermark;
+        let SavedWatermark { withheld_from, written, state, .. } = &self.saved_watermark;
         let mut state = lock(state);
         let from = withheld_from.load(Ordering::SeqCst);
         let releases = from != NO_LIMIT && held.is_none_or(|held| held.0 >= self.recovered.end);
@@ -105,6 +112,53 @@ impl Store {
             }
             Err(_) => {}
         }
+    }
+
+    /// Notes whether the slaves are there. `copied` is the offset that they have, and 0 without them.
+    pub(super) fn note_copies(&self, copied: u64) {
+        let until = &self.saved_watermark.overdue_until;
+        if copied == 0 {
+            until.store(NO_LIMIT, Ordering::SeqCst);
+        } else if until.load(Ordering::SeqCst) == NO_LIMIT && copied >= self.confirmed().0 {
+            until.store(self.log.appended(), Ordering::SeqCst);
+        }
+    }
+
+    /// Notes that a send was answered without its copies. An elected master ignores that, because its
+    /// unconfirmed records may be rolled back, and so have no place in their queues yet.
+    pub fn note_late_copies(&self) {
+        if !self.watermark.is_on() {
+            self.saved_watermark.overdue_until.fetch_max(self.log.appended(), Ordering::SeqCst);
+        }
+    }
+
+    /// The physical offset from which records are held, because a slave is missing or late. `None`
+    /// while records wait only for the usual round trip.
+    #[inline]
+    pub fn held_for_slave(&self) -> Option<PhysicalOffset> {
+        let SavedWatermark { withheld_from, overdue_until, .. } = &self.saved_watermark;
+        let (withheld, confirmed) =
+            (withheld_from.load(Ordering::SeqCst), self.watermark.confirmed());
+        let is_overdue =
+            confirmed < overdue_until.load(Ordering::SeqCst) && confirmed < self.log.appended();
+        (is_overdue || withheld != NO_LIMIT).then(|| PhysicalOffset(confirmed.min(withheld)))
+    }
+
+    /// Counts the messages from `position` on, in the loaded queues of the topics that `counts` accepts.
+    /// Reads the disk.
+    pub fn count_messages_from(
+        &self,
+        position: PhysicalOffset,
+        counts: impl Fn(&str) -> bool,
+    ) -> u64 {
+        let has_held = self.held_for_slave().is_some();
+        let count = |queue: &Arc<ConsumeQueue>| {
+            let search = || self.offset_by_position(queue.topic(), queue.id(), position).ok();
+            let first = (queue.physical_end() > position.0).then(search).flatten();
+            let end = if has_held { queue.next() } else { queue.max() };
+            end.saturating_sub(first.map_or(queue.max(), |first| first.0))
+        };
+        self.queues.loaded().iter().filter(|queue| counts(queue.topic())).map(count).sum()
     }
 
     /// From where consumers get no records of this queue, if it has such records.

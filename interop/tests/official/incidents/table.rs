@@ -53,6 +53,8 @@ incidents! {
     SLAVE_CUT = "the slave of a synchronous master stops following", "slave-not-following",
         ["SkuaSlaveNotFollowing", "SkuaTooFewSlaves", "SkuaRequestsFail slave_not_available"],
         hides: &["master-without-slave"], ready: Some((200, "does not follow"));
+    HELD = "messages wait for a synchronous slave", "messages-held", ["SkuaTooFewSlaves"],
+        ready: Some((200, "only when a slave has them"));
     SLAVE_SLOW = "the network to a synchronous slave is slow", "", ["SkuaSendsSlow"];
     DIVERGED = "a slave has other messages than its master", "slave-not-following", ["SkuaReplicationDiverged"],
         hides: &["not-ready"], ready: Some((503, "replication stands still"));

@@ -257,7 +257,7 @@ groups:
     rules:
       # Only the console sees these faults. The listed codes have an alert above.
       - alert: SkuaFinding
-        expr: "skua_finding{level!=\"note\", code!~\"broker-(duplicate|gone)|certificate-expires|clock-apart|controller-no-leader|dead-letters|descriptors|disk-.*|group-.*|log-damaged|master-(alone|without-slave)|name-server-dead|no-(electable-replica|master)|not-ready|object-store-(behind|fails)|queue-stuck|raft-member-.*|replication-lag|sends-fail|slave-not-following|subscriptions-differ|transactions-given-up|unread-.*|waiting-deleted\"}"
+        expr: "skua_finding{level!=\"note\", code!~\"broker-(duplicate|gone)|certificate-expires|clock-apart|controller-no-leader|dead-letters|descriptors|disk-.*|group-.*|log-damaged|master-(alone|without-slave)|messages-held|name-server-dead|no-(electable-replica|master)|not-ready|object-store-(behind|fails)|queue-stuck|raft-member-.*|replication-lag|sends-fail|slave-not-following|subscriptions-differ|transactions-given-up|unread-.*|waiting-deleted\"}"
         for: 5m
         labels:
           severity: "{{ $labels.level }}"

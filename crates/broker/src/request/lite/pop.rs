@@ -19,7 +19,7 @@ use skua_tiered::PendingRead;
 
 use crate::broker::Broker;
 use crate::broker::messages::MessageReader;
-use crate::error::RequestError;
+use crate::error::{QueueUnavailable, RequestError};
 use crate::filter::MessageFilter;
 use crate::group_queue::GroupQueue;
 use crate::lite::clients::BrokerView;
@@ -30,6 +30,7 @@ use crate::pop::order::{DeliveryCounts, OrderedAckResult, OrderedPop};
 use crate::pop::polls::{ANY_QUEUE_ID, PopPollId};
 use crate::pop::receipt::ReceiptHandle;
 use crate::pop::record::CHECK_POINT_MESSAGES_MAX;
+use crate::request::bounds::{READ_RETRY_DELAY_MS, check_read};
 use crate::request::context::{HandlerOutcome, RequestContext, check_kept};
 use crate::request::fetching;
 use crate::request::pop::{check_invisible_time, first_offset, park_in};
@@ -77,6 +78,8 @@ struct LitePopAttempt {
     counts: String,
     messages: usize,
     busy: bool,
+    /// Why a lite topic gave no message, although it may have some.
+    unavailable: Option<QueueUnavailable>,
     /// The first lite topic whose next messages are in the object store, and not in memory.
     fetch: Option<PendingRead>,
 }
@@ -89,6 +92,11 @@ impl LitePopAttempt {
 
     fn answer(self, pop: &LitePopRequest, empty: ResponseCode, now: Millis) -> Command {
         self.fetch.into_iter().for_each(PendingRead::start);
+        if let Some(cause) = self.unavailable.filter(|_| self.messages == 0) {
+            return RequestError::from(cause)
+                .answer()
+                .with_header(&PopLiteMessageResponse::default());
+        }
         let header = PopLiteMessageResponse {
             pop_time: now.0,
             invisible_time: pop.invisible_time,
@@ -255,6 +263,10 @@ async fn wait(
             continue;
         }
         if last.busy {
+            if last.unavailable == Some(QueueUnavailable::Unreadable) {
+                let left_ms = deadline.since(broker.clock.monotonic(now));
+                broker.clock.sleep(left_ms.min(READ_RETRY_DELAY_MS)).await;
+            }
             continue;
         }
         parked = park(&broker, &peer, &pop, deadline);
@@ -295,7 +307,7 @@ fn attempt(broker: &Broker, pop: &LitePopRequest, now: Millis) -> LitePopAttempt
     attempt
 }
 
-/// Returns false if another pop is using the queue.
+/// Returns false if the queue must be tried again, for example because another pop is using it.
 fn from_queue(
     broker: &Broker,
     pop: &LitePopRequest,
@@ -338,7 +350,10 @@ fn from_queue(
         }
     };
     if read.status != ReadStatus::Found {
-        return true;
+        let cause = check_read(broker, (queue, LITE_QUEUE_ID), offset, &read).err();
+        attempt.unavailable = cause.or(attempt.unavailable);
+        // Held messages cause an event when they are released.
+        return cause != Some(QueueUnavailable::Unreadable);
     }
     // The records have their offsets in the parent topic. The offsets here are consecutive, because
     // no message is skipped.
@@ -384,6 +399,7 @@ fn read(
     };
     let read = at(offset)?;
     match read.status {
+        _ if read.next_offset == offset => Ok(read),
         ReadStatus::OffsetTooSmall
         | ReadStatus::OffsetOverflowBadly
         | ReadStatus::OffsetFoundNull

@@ -19,12 +19,12 @@ use skua_tiered::PendingRead;
 use super::{PopRequest, retry_topics};
 use crate::broker::Broker;
 use crate::broker::messages::MessageReader;
-use crate::error::RequestError;
+use crate::error::{QueueUnavailable, RequestError};
 use crate::group_queue::GroupQueue;
 use crate::pop::order::OrderedPop;
 use crate::pop::receipt::{ORDERED_REVIVE_QUEUE_ID, PopOffsetInfo, ReceiptHandle, may_be_shared};
 use crate::pop::record::{self, CheckPoint, is_retried_for, is_retried_for_other};
-use crate::request::bounds::{max_of, min_of};
+use crate::request::bounds::{check_read, high_watermark_of, min_of};
 use crate::request::start_offsets;
 use crate::runtime::ScheduledTaskKind;
 use crate::stats::Traffic;
@@ -53,6 +53,8 @@ pub(crate) struct PopAttempt {
     /// broker dispatches its records after the answers.
     may_block: bool,
     failed: Option<AppendError>,
+    /// Why a queue gave no message, although it may have some.
+    pub unavailable: Option<QueueUnavailable>,
     ordered: bool,
 }
 
@@ -80,9 +82,9 @@ impl PopAttempt {
         // The next pop then finds these messages, even if other queues always have some.
         self.fetch.into_iter().for_each(PendingRead::start);
         let found = self.messages > 0;
-        if let (false, Some(error)) = (found, self.failed) {
-            let answer = RequestError::Append(error).answer();
-            return answer.with_header(&PopMessageResponse::default());
+        let error = self.failed.map(RequestError::Append).or(self.unavailable.map(Into::into));
+        if let Some(error) = error.filter(|_| !found) {
+            return error.answer().with_header(&PopMessageResponse::default());
         }
         let header = PopMessageResponse {
             rest_num: self.rest,
@@ -141,6 +143,7 @@ pub(crate) fn attempt(
         fetch: None,
         may_block,
         failed: None,
+        unavailable: None,
         ordered: pop.ordered,
     };
     // The offsets may be too old. The end of the recovery wakes the pops that wait.
@@ -233,7 +236,7 @@ fn from_queue(
 ) {
     let (name, group) = (&*topic.config.topic_name, pop.group_name());
     let Some(queue_id) = broker.queues().find(name, queue) else { return };
-    let rest = |offset: i64| max_of(broker, name, queue).saturating_sub(offset).max(0);
+    let rest = |offset: i64| high_watermark_of(broker, name, queue).saturating_sub(offset).max(0);
     let key = GroupQueue { topic: name, group, queue };
     let Some(_guard) = broker.pop.try_lock_queue(key) else {
         attempt.busy = true;
@@ -294,6 +297,13 @@ fn from_queue(
         attempt.rest = attempt.rest.saturating_add(rest(offset));
         return;
     };
+    if let Err(cause) = check_read(broker, (name, queue), offset, &read) {
+        // A failed read decides how long the pop waits before its next attempt.
+        if attempt.unavailable != Some(QueueUnavailable::Unreadable) {
+            attempt.unavailable = Some(cause);
+        }
+        return;
+    }
     if matches!(
         read.status,
         ReadStatus::OffsetTooSmall | ReadStatus::OffsetOverflowBadly | ReadStatus::OffsetFoundNull
@@ -490,7 +500,7 @@ fn offset_of(broker: &Broker, key: GroupQueue<&str>, init_mode: i32) -> i64 {
         return 0;
     }
     // Java: the group gets the last message, so that it has an offset from now on.
-    let last = (max_of(broker, topic, queue) - 1).max(0);
+    let last = (high_watermark_of(broker, topic, queue) - 1).max(0);
     // The group also gets messages that were stored after it subscribed.
     start_offsets::noted(broker, key).map_or(last, |end| end.clamp(min.min(last), last))
 }
@@ -510,7 +520,7 @@ pub(crate) fn has_messages(
             return false;
         }
         let offset = offset_of(broker, key, CONSUME_INIT_MODE_MIN);
-        max_of(broker, topic, queue) > offset && !is_full(broker, key)
+        high_watermark_of(broker, topic, queue) > offset && !is_full(broker, key)
     };
     let in_topic = |topic: &Topic| {
         let queues = topic.config.read_queue_nums.get();

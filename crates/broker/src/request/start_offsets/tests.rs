@@ -107,7 +107,7 @@ fn of_a_queue_without_messages_every_consumer_is_told_its_end() {
     assert_eq!(offset(&test, "T", 0), Some(0));
     expire(&mut test, "T");
     fill(&mut test, "U");
-    let end = readable_max_of(&test.broker, "T", 0);
+    let end = high_watermark_of(&test.broker, "T", 0);
     assert_eq!(min_of(&test.broker, "T", 0), end, "a message is left");
     assert_eq!(offset(&test, "T", 0), Some(end));
     assert_eq!(offset(&test, "T", 1), None, "there is no such queue");
@@ -130,7 +130,7 @@ fn whoever_asks_for_no_zero_is_told_that_there_is_no_offset() {
 fn a_group_that_starts_at_the_end_gets_all_since_its_heartbeat() {
     let mut test = with_topic();
     expire(&mut test, "T");
-    let end = readable_max_of(&test.broker, "T", 0);
+    let end = high_watermark_of(&test.broker, "T", 0);
     assert_eq!(offset(&test, "T", 0), None, "the broker does not know what the client wants");
     beat(&test);
     test.send("T", 0, "", "after the start");

@@ -57,12 +57,12 @@ fn a_sync_master_keeps_its_high_watermark_over_restarts() {
                 let fields = "maxMsgNums=32 invisibleTime=60000";
                 master.pop("poppers", TOPIC, fields).0.len()
             };
-            for _ in 0..2 {
+            for held in 1..=2 {
                 assert_eq!(master.send(TOPIC), SlaveNotAvailable);
                 end(&master);
                 master.start();
                 assert_eq!(master.bodies(TOPIC), both);
-                assert_eq!(master.max_offset(TOPIC), Some(3));
+                assert_eq!(master.max_offset(TOPIC), Some(3 + held));
             }
             assert_eq!(popped(), 3);
             slave.start();

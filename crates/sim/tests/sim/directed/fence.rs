@@ -255,7 +255,7 @@ fn a_master_that_is_cut_off_sends_no_consumer_back() {
         leader.wait_send(TOPIC);
         assert_eq!(leader.code(pull(TOPIC, 0, 5)), PullOffsetMoved);
         group.others(&leader).iter().for_each(|other| sim.cut(&leader, other));
-        assert_eq!(leader.code(pull(TOPIC, 0, 5)), PullNotFound);
+        assert_eq!(leader.code(pull(TOPIC, 0, 5)), ServiceNotAvailable);
     });
     scenario(|sim| {
         let cluster = sim.controlled(2, "");
@@ -264,6 +264,6 @@ fn a_master_that_is_cut_off_sends_no_consumer_back() {
         assert_eq!(master.code(pull(TOPIC, 0, 5000)), PullOffsetMoved);
         sim.cut(&master, &cluster.controller);
         sim.until("the end of the lease", || master.send(TOPIC) == ServiceNotAvailable);
-        assert_eq!(master.code(pull(TOPIC, 0, 5000)), PullNotFound);
+        assert_eq!(master.code(pull(TOPIC, 0, 5000)), ServiceNotAvailable);
     });
 }

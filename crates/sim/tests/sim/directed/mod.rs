@@ -6,6 +6,7 @@ mod controller_mode;
 mod deleted_topics;
 mod fence;
 mod healing;
+mod held;
 mod lost_records;
 mod object_store;
 mod one_log;
