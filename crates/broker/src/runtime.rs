@@ -79,6 +79,11 @@ pub trait BrokerRuntime: Send + Sync + 'static {
         request: Command,
         timeout_ms: u64,
     ) -> BoxFuture<Result<Command, RpcError>>;
+    /// Sends a request to all other brokers of this replica set, whether or not the future is polled. The
+    /// result is true as soon as one of them answers with success.
+    fn call_replicas(&self, _request: Command) -> BoxFuture<bool> {
+        Box::pin(std::future::ready(false))
+    }
     /// Sends a request to `addr`, which is a broker of another broker name.
     fn call_other(
         &self,

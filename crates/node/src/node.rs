@@ -190,6 +190,10 @@ impl BrokerNode {
             registrations: Arc::default(),
             timed_work: Default::default(),
             routes: RouteCache::new(runtime.clone(), client.clone(), name_servers.clone()),
+            peers: copies.clone(),
+            replica_call_bytes: Arc::new(tokio::sync::Semaphore::new(
+                crate::outbound::REPLICA_CALL_BYTES_MAX,
+            )),
             neighbours: PeerBrokerClient::new(
                 runtime.clone(),
                 client.clone(),
@@ -279,7 +283,10 @@ impl BrokerNode {
             let _ = outbound.group.set(raft.control());
         }
         let ends_timed_work = Arc::<AtomicBool>::default();
-        let mut tasks = vec![runtime.spawn(copies.scrub(broker.clone(), store.clone()))];
+        let mut tasks = vec![
+            runtime.spawn(copies.clone().note_masters(broker.clone())),
+            runtime.spawn(copies.scrub(broker.clone(), store.clone())),
+        ];
         let mut threads = runtime.spawn_workers(&store)?;
         for work in ScheduledTaskKind::ALL {
             let step = timed_work(work, broker.clone(), outbound.clone(), ends_timed_work.clone());

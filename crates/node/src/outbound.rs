@@ -4,6 +4,7 @@ use std::io;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock, Weak};
 
+use futures_util::future::select_ok;
 use futures_util::task::AtomicWaker;
 use skua_broker::{BrokerRuntime, RpcError, ScheduledTaskKind, SlaveProgress};
 use skua_config::Settings;
@@ -11,13 +12,15 @@ use skua_ha::{ReplicaProgress, ReplicaStatus, Replicas};
 use skua_protocol::body::{Epoch, RouteData};
 use skua_protocol::request::{HandOver, HandOverResponse, RaftControl, TakeOver, TakeOverResponse};
 use skua_protocol::service::BoxFuture;
-use skua_protocol::{Command, Millis, PhysicalOffset, ReplicaSetId};
+use skua_protocol::{Command, Millis, PhysicalOffset, ReplicaSetId, ResponseCode};
 use skua_remoting::CallError;
+use tokio::sync::Semaphore;
 
 use crate::elector::ElectorReplication;
 use crate::elector::raft::RaftAdmin;
 use crate::peer_brokers::PeerBrokerClient;
 use crate::registration::RegistrationRequests;
+use crate::repair_peers::RepairPeers;
 use crate::replica_set::ReplicaSet;
 use crate::replication::EpochLog;
 use crate::role::RoleChanger;
@@ -29,6 +32,12 @@ use crate::switch::MasterSwitch;
 const BROKER_STARTING_ERROR: &str = "the broker is starting, or its group decides who is master";
 const NO_ELECTION_GROUP_ERROR: &str = "this broker is in no group that elects its master";
 
+/// The time limit of a call to all replicas. Clients wait for 3 seconds by default.
+const REPLICA_CALL_TIMEOUT_MS: u64 = 2_000;
+/// The bytes of all such calls on their way, and of one call without its body. Further calls fail.
+pub(crate) const REPLICA_CALL_BYTES_MAX: usize = 32 << 20;
+const REPLICA_CALL_OVERHEAD_BYTES: usize = 32 << 10;
+
 /// The services that the process gives to the broker: calls to other servers, registrations, timed
 /// work and the configuration file.
 pub(crate) struct OutboundCalls {
@@ -38,6 +47,9 @@ pub(crate) struct OutboundCalls {
     pub timed_work: [AtomicWaker; ScheduledTaskKind::ALL.len()],
     pub routes: Arc<RouteCache>,
     pub neighbours: Arc<PeerBrokerClient>,
+    pub peers: Arc<RepairPeers>,
+    /// See [`REPLICA_CALL_BYTES_MAX`].
+    pub replica_call_bytes: Arc<Semaphore>,
     pub client: RpcClient,
     pub replicas: Arc<Replicas>,
     pub replication: Arc<dyn ElectorReplication>,
@@ -157,6 +169,27 @@ impl BrokerRuntime for OutboundCalls {
         timeout_ms: u64,
     ) -> BoxFuture<Result<Command, RpcError>> {
         call(self.to_replicas.get().unwrap_or(&self.client), addr, request, timeout_ms)
+    }
+
+    fn call_replicas(&self, request: Command) -> BoxFuture<bool> {
+        let addrs = self.peers.addresses();
+        let bytes = u32::try_from(request.body.len() + REPLICA_CALL_OVERHEAD_BYTES).ok();
+        let permit = bytes
+            .and_then(|bytes| self.replica_call_bytes.clone().try_acquire_many_owned(bytes).ok());
+        if addrs.is_empty() || permit.is_none() {
+            return Box::pin(std::future::ready(false));
+        }
+        let calls = select_ok(addrs.iter().map(|addr| {
+            let answer = self.call(addr, request.clone(), REPLICA_CALL_TIMEOUT_MS);
+            Box::pin(async {
+                answer.await.ok().filter(|it| it.code == ResponseCode::Success as i32).ok_or(())
+            })
+        }));
+        let done = self.runtime.run_to_end(async move {
+            let _permit = permit;
+            calls.await.is_ok()
+        });
+        Box::pin(async { done.await.unwrap_or(false) })
     }
 
     fn call_other(

@@ -19,6 +19,7 @@ use skua_protocol::{PhysicalOffset, ReplicaSetId, ResponseCode};
 use skua_remoting::CallError;
 use skua_store::{RepairSource, ReplicaFetchResult, Store, StoreOptions};
 
+use crate::known_master::KnownMaster;
 use crate::name_servers::NameServers;
 use crate::replica_set::{ReplicaSet, id_at, origin_at};
 use crate::replication::from_slaves::SlaveDiscovery;
@@ -112,6 +113,24 @@ impl RepairPeers {
             addresses.into_iter().map(|addr| (addr.to_owned(), RepairPeer::new(runtime.instant())));
         let members = Mutex::new(members.take(MEMBERS_MAX).collect());
         Self { runtime: runtime.clone(), own: None, members, refreshed_at: Mutex::default() }
+    }
+
+    /// The addresses of the other brokers, as far as they are known without a question.
+    pub(crate) fn addresses(&self) -> Vec<String> {
+        lock(&self.members).keys().cloned().collect()
+    }
+
+    /// Adds each master that this broker follows, because name servers drop a master at its handover.
+    /// Never ends.
+    pub(crate) async fn note_masters(self: Arc<Self>, broker: Arc<Broker>) {
+        let own = self.own.as_ref().map(|own| &own.address);
+        let mut master = KnownMaster::of(broker);
+        loop {
+            if let Some(addr) = master.refresh().address.clone().filter(|it| Some(it) != own) {
+                lock(&self.members).entry(addr).or_insert(RepairPeer::new(self.runtime.instant()));
+            }
+            master.changed().await;
+        }
     }
 
     /// The ids and addresses of the other brokers, as the name servers list them now.

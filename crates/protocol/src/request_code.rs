@@ -605,6 +605,8 @@ requests! {
     ReadLog = 770010, "SKUA_READ_LOG", Broker, Reads, Users(&[Update]), FromBrokers;
     /// Skua only: the messages that a slave has settled for its master. The slave stops acting.
     GetEscaped = 770020, "SKUA_GET_ESCAPED", Broker, Changes, Cluster(&[Update]), FromBrokers;
+    /// Skua only: pass a reply, or a question about a transaction, to a producer of this replica.
+    RelayToProducer = 770021, "SKUA_RELAY_TO_PRODUCER", Broker, Changes, Cluster(&[Update]), FromBrokers;
     /// Skua only: move a group past its next message in a queue, and keep a copy as a dead letter.
     SkipMessage = 770040, "SKUA_SKIP_MESSAGE", Broker, Changes,
         On(&[Update], &[Group("group"), Topic("topic")]);

@@ -152,6 +152,7 @@ impl Broker {
             tables: &self.tables,
             escaped: &self.escaped,
             producers: &self.producers,
+            runtime: &*self.runtime,
             authorizer: &self.authorizer,
             identity: &self.identity,
             role: &self.role,

@@ -30,7 +30,7 @@ use crate::group_queue::GroupQueue;
 use crate::identity::BrokerIdentity;
 use crate::outage::AcceptingSince;
 use crate::role::{Role, RoleState};
-use crate::runtime::ScheduledTaskKind;
+use crate::runtime::{BrokerRuntime, ScheduledTaskKind};
 use crate::settings::LiveSettings;
 use crate::stats::Traffic;
 use crate::tables::MetadataTables;
@@ -89,6 +89,7 @@ pub(crate) struct TransactionContext<'a> {
     pub(super) tables: &'a MetadataTables,
     pub(super) escaped: &'a EscapedMessages,
     pub(super) producers: &'a ProducerRegistry,
+    pub(super) runtime: &'a dyn BrokerRuntime,
     pub(super) authorizer: &'a Authorizer,
     pub(super) identity: &'a BrokerIdentity,
     pub(super) role: &'a RoleState,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
+use skua_acl::Authorizer;
 use skua_protocol::properties::{Properties, REPLY_TO_CLIENT};
 use skua_protocol::quota::{FairQuota, QuotaPermit};
 use skua_protocol::service::ConnectionId;
@@ -63,28 +64,49 @@ impl ProducerRegistry {
 
     /// The client that gets a reply: the newest connection with the id, of the user who sent the request.
     pub(crate) fn receiver_of(&self, reply: Properties<'_>) -> Option<Arc<GroupMember>> {
+        self.receiver(reply, self.requests.user_of(reply).as_deref(), true)
+    }
+
+    /// Like [`receiver_of`](Self::receiver_of), for a reply that all replicas get. The id alone proves
+    /// nothing then, because its real owner may be connected to another replica.
+    pub(crate) fn receiver_of_relayed(
+        &self,
+        reply: Properties<'_>,
+        user: Option<&str>,
+    ) -> Option<Arc<GroupMember>> {
+        // A former master has seen the request before its successor could see a copy.
+        self.receiver(reply, self.requests.user_of(reply).as_deref().or(user), false)
+    }
+
+    fn receiver(
+        &self,
+        reply: Properties<'_>,
+        user: Option<&str>,
+        trusts_id: bool,
+    ) -> Option<Arc<GroupMember>> {
         let id: Arc<str> = reply.get(REPLY_TO_CLIENT)?.into();
-        let user = self.requests.user_of(reply);
         let clients = lock(&self.clients);
         let of_id = (id.clone(), ConnectionId(0))..=(id.clone(), ConnectionId(u64::MAX));
         let mut clients = clients.range(of_id).rev().map(|(_, (client, _))| client);
         if let Some(user) = user {
-            return clients.find(|client| client.user.as_deref() == Some(&*user)).cloned();
+            return clients.find(|client| client.user.as_deref() == Some(user)).cloned();
         }
         // The request went to another broker. Official clients begin their ids with their address.
         let address = id.split('@').next().and_then(|address| address.parse().ok());
         let there =
             clients.clone().filter(|client| Some(client.peer.remote_addr().ip()) == address);
-        of_one_user(clients).or_else(|| of_one_user(there))
+        of_one_user(clients)
+            .filter(|client| trusts_id || client.user.is_none())
+            .or_else(|| of_one_user(there))
     }
 
-    /// Sends a one-way request to one member for which `may_see` returns true. Each member gets its
+    /// Sends a one-way request to one member that may send to the topic. Each member gets its
     /// turn. Returns false if no member could be reached.
     pub(crate) fn notify_one(
         &self,
-        group: &str,
+        (group, topic): (&str, &str),
         request: &Command,
-        may_see: impl Fn(&GroupMember) -> bool,
+        authorizer: &Authorizer,
     ) -> bool {
         let Some(group) = self.get(group) else { return false };
         let members = group.all();
@@ -92,7 +114,9 @@ impl ProducerRegistry {
         let first = self.turn.fetch_add(1, Ordering::Relaxed);
         (0..count).any(|step| {
             let member = &members[first.wrapping_add(step) % count];
-            may_see(member) && member.peer.notify(request.clone())
+            let from = member.peer.remote_addr().ip();
+            authorizer.check_publish(member.user.as_deref(), from, topic).is_ok()
+                && member.peer.notify(request.clone())
         })
     }
 

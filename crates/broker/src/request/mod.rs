@@ -33,6 +33,7 @@ mod pop;
 mod pull;
 mod query;
 mod recall;
+pub(crate) mod relay;
 mod retries;
 mod runtime;
 #[cfg(test)]
@@ -242,7 +243,7 @@ fn serve_as_master(
             }
         }
         _ if broker.role.forwards_to_master()
-            && !(row.is_for_acting_slave() && broker.is_acting(call.now)) =>
+            && !(row.is_for_acting_slave() && !is_send(&request) && broker.is_acting(call.now)) =>
         {
             forward::serve(call, request)
         }

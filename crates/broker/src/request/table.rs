@@ -11,7 +11,7 @@ use super::handler_spec::{
 };
 use super::{
     ack, assignment, auth, clean, client, config, dead_letters, fetching, group, ha, lite, lock,
-    maintenance, notification, offset, pop, pull, query, recall, runtime, send, send_back,
+    maintenance, notification, offset, pop, pull, query, recall, relay, runtime, send, send_back,
     static_topic, stats, summaries, timer, to_client, topic, transaction,
 };
 use crate::broker::Broker;
@@ -139,6 +139,7 @@ table! {
 
     InvokeBrokerToGetConsumerStatus => to_client::status, Inline, Anyone, Nothing, Counted;
     GetConsumerRunningInfo => to_client::running_info, Inline, Anyone, Nothing, Counted;
+    RelayToProducer => relay::serve, Inline, Anyone, Nothing, Exempt;
     ConsumeMessageDirectly => to_client::consume_directly, Blocking, Anyone, Nothing, Counted;
 
     PopLiteMessage => lite::pop, Polls, Replica, Tables, Counted;
@@ -264,7 +265,7 @@ mod tests {
         ResetMasterFlushOffset GetEscaped RaftControl HandOver TakeOver DeleteExpiredCommitLog \
         CleanExpiredConsumeQueue CleanUnusedTopic UpdateColdDataFlowCtrConfig \
         RemoveColdDataFlowCtrConfig SetCommitLogReadMode ExportRocksDbConfigToJson \
-        NotifyMinBrokerIdChange";
+        NotifyMinBrokerIdChange RelayToProducer";
 
     #[test]
     fn every_change_of_shared_state_is_behind_the_fence() {

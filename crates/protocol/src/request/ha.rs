@@ -121,6 +121,13 @@ headers! {
         has_offsets: bool,
     }
 
+    /// Skua only: a broker asks another one of its name to call a producer that is connected there. The
+    /// body is the frame of request 39 or 326.
+    request RelayToProducer => () {
+        /// The user who waits for the reply, if the sender knows it.
+        user: Option<ByteString>,
+    }
+
     /// Skua only: a name server asks a broker who signed a request. The body is the frame of that
     /// request.
     request Vouch => VouchResponse {

@@ -161,9 +161,14 @@ const TRANSACTION_PRODUCER_GROUP: &str = "transactors";
 
 impl Scenario {
     pub fn transactor(&self) -> Rc<TransactionProducer> {
+        self.transactor_at(&self.servers(ServerRole::Broker))
+    }
+
+    /// The producer connects only to these brokers. Its client id is `transactor`.
+    pub fn transactor_at(&self, brokers: &[Server]) -> Rc<TransactionProducer> {
         let transactor =
             Rc::new(TransactionProducer { commits: Cell::new(false), halves: Cell::new(0) });
-        for broker in self.servers(ServerRole::Broker) {
+        for broker in brokers {
             self.spawn(transactor.clone().answer(self.clone(), broker.addr()));
         }
         transactor

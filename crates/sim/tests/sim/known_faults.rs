@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use skua_checker::Anomaly::{self, *};
 use skua_checker::{Event, EventKind, Impairment, Mode, Operation, Violation};
-use skua_sim::plan::{BrokerTopology, ConsumeMode, Fault, SimulationPlan};
+use skua_sim::plan::{ConsumeMode, Fault, SimulationPlan};
 use skua_sim::run::{RunOutcome, run};
 
 /// The most schedules with which the plan of a known fault is run.
@@ -123,12 +123,6 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         matches: |it| it.is_near(Operation::StaleMaster),
     },
     KnownFault {
-        name: "replies fail after a handover",
-        seed: 81,
-        anomalies: &[LostReply],
-        matches: |it| it.says("channel of") && it.is_near(Operation::Handover),
-    },
-    KnownFault {
         name: "refused credentials of the bucket stop a start",
         seed: 187,
         anomalies: &[RefusedStart],
@@ -148,14 +142,6 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         seed: 5000000000271,
         anomalies: &[LostChange],
         matches: |it| it.says("the deletion of") && it.is_near(Operation::Drain),
-    },
-    KnownFault {
-        name: "a former master that may act for its successor forwards nothing",
-        seed: 323,
-        anomalies: &[LostReply],
-        matches: |it| {
-            it.plan.brokers == BrokerTopology::ActingPair && it.says("the broker is a slave")
-        },
     },
     KnownFault {
         name: "a proxy stores one send at two brokers",

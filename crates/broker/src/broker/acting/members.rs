@@ -85,7 +85,9 @@ impl PeerReplicas {
             broker.escaped.set_complete(began.plus(timeout_ms));
             broker.clock.wake_all(broker.clock.now());
         }
-        let is_lowest = listed.is_some_and(|listed| listed.values().next() == Some(own));
+        // The entry of a master does not count, or it would act for its successor after a handover.
+        let lowest = listed.and_then(BTreeMap::first_key_value);
+        let is_lowest = lowest.is_some_and(|(id, addr)| *id != MASTER_ID && addr == own);
         let is_complete = broker.escaped.is_complete(began);
         broker.slave_state.is_lowest.store(is_lowest && is_complete, Ordering::SeqCst);
         has_all && answers.iter().flatten().all(|answer| !answer.has_offsets)

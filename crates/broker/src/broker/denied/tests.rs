@@ -193,6 +193,33 @@ fn nobody_takes_the_replies_to_another_users_client() {
 }
 
 #[test]
+fn only_brokers_relay_and_only_to_the_user_who_has_asked() {
+    use skua_protocol::request::{PushReplyMessageToClient, RelayToProducer};
+
+    let test = tenants(
+        r#"innerClientAuthenticationCredentials={"accessKey":"brokers","secretKey":"their-own"}"#,
+    );
+    let alice = TestPeer::new(2);
+    join(&test, &alice, "alice", "client");
+    let properties = Some("REPLY_TO_CLIENT\u{1}client\u{2}".into());
+    let reply = Command::request(&PushReplyMessageToClient { properties, ..Default::default() });
+    let other = Command::request(&ConsumeMessageDirectly::default());
+    for (sender, call, user, calls) in [
+        ("mallory", &reply, Some("alice"), 0),
+        ("brokers", &other, Some("alice"), 0),
+        ("brokers", &reply, Some("bob"), 0),
+        ("brokers", &reply, None, 0),
+        ("brokers", &reply, Some("alice"), 1),
+    ] {
+        let mut body = bytes::BytesMut::new();
+        skua_protocol::frame::encode(call, &mut body);
+        let relay = by(sender, &RelayToProducer { user: user.map(Into::into) }).with_body(body);
+        drop(test.start(&test.peer, relay));
+        assert_eq!(alice.take_called().len(), calls, "{sender} for {user:?}");
+    }
+}
+
+#[test]
 fn a_message_is_dispatched_to_queues_that_its_sender_may_publish_to() {
     let test = tenants("enableLmq=true\nenableMultiDispatch=true\n");
     let send = |queues: &str| {

@@ -17,9 +17,9 @@ use skua_store::{
 };
 
 use super::TransactionContext;
-use crate::client::GroupMember;
 use crate::escaped::EscapeKey;
 use crate::fingerprint::fingerprint;
+use crate::request::relay;
 use crate::transaction::TransactionError;
 use crate::transaction::half_queue::{GiveUpReason, HalfMessageHash, HalfMessageInfo};
 use crate::transaction::work::{
@@ -348,15 +348,12 @@ impl TransactionQueues for StoredTransactionQueues<'_> {
         let offset = QueueOffset(copy.queue_offset);
         record::stamp(&mut body, offset, copy.physical_offset, record.store_timestamp());
         let question = Command::request(&header).with_body(body);
-        let may_see = |member: &GroupMember| {
-            let from = member.peer.remote_addr().ip();
-            self.broker.authorizer.check_publish(member.user.as_deref(), from, topic).is_ok()
-        };
-        if !self.broker.producers.notify_one(group, &question, may_see) {
+        if !self.broker.producers.notify_one((group, topic), &question, self.broker.authorizer) {
+            drop(relay::send(self.broker.runtime, &question, None));
             skua_coverage::warn!(
                 group,
                 topic,
-                "no producer of the group to ask about a transaction"
+                "no producer of the group to ask about a transaction at this broker; its replicas ask theirs"
             );
         }
     }

@@ -37,6 +37,7 @@ fn every_administrative_request_has_a_subject() {
     let exceptions = [
         Code::NotifyMinBrokerIdChange,
         Code::GetEscaped,
+        Code::RelayToProducer,
         Code::ExchangeBrokerHaInfo,
         Code::NotifyBrokerRoleChanged,
         Code::SwitchTimerEngine,

@@ -10,11 +10,9 @@ use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, ResponseCode};
 
 use super::{SendAbort, SendRequest, trace_text};
+use crate::request::relay::{self, PUSH_TIMEOUT_MS};
 use crate::stats::Traffic;
 use crate::topic_table::Topic;
-
-/// How long a client may take to accept a reply.
-const PUSH_TIMEOUT_MS: u64 = 10_000;
 
 impl SendRequest<'_> {
     /// Notes whose request this message is.
@@ -76,11 +74,19 @@ impl SendRequest<'_> {
             let remark = "reply message properties[REPLY_TO_CLIENT] is null";
             return Ok(ServiceOutcome::Reply(failed(&response, remark.to_owned())));
         };
+        let push = Command::request(&self.push(header, given)).with_body(body.clone());
         let Some(client) = broker.producers.receiver_of(given) else {
             let remark = format!("push reply message fail, channel of <{client_id}> not found.");
-            return Ok(ServiceOutcome::Reply(failed(&response, remark)));
+            let user = broker.producers.requests.user_of(given);
+            let relayed = relay::send(&*broker.runtime, &push, user.as_deref());
+            return Ok(ServiceOutcome::Later(Box::pin(async move {
+                if relayed.await {
+                    Command::success().with_header(&response)
+                } else {
+                    failed(&response, remark)
+                }
+            })));
         };
-        let push = Command::request(&self.push(header, given)).with_body(body.clone());
         let answered = client.peer.call(push, PUSH_TIMEOUT_MS);
         let remark = format!("push reply message to {client_id}fail.");
         Ok(ServiceOutcome::Later(Box::pin(async move {

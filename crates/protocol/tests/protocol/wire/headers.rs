@@ -74,7 +74,7 @@ fn all_headers() -> Vec<Headers> {
         UpdateAndCreateTopic, UpdateAndCreateTopicList, UpdateAndGetGroupForbidden,
         UpdateBrokerConfig, UpdateColdDataFlowCtrConfig, UpdateConsumerOffset,
         UpdateControllerConfig, UpdateNamesrvConfig, ViewBrokerStatsData, ViewMessageById, Vouch,
-        CheckReceipt,
+        CheckReceipt, RelayToProducer,
         WipeWritePermOfBroker, SkipMessage, MarkDeadLetters, GetSumsOfGroup, GetKnownBrokers,
         ForgetBroker,
     }

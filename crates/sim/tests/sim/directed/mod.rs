@@ -14,6 +14,7 @@ mod pair;
 mod proxy;
 mod raft;
 mod raft_state;
+mod relay;
 mod replication;
 mod rollout;
 mod scale;
