@@ -56,6 +56,7 @@ use crate::lite::LiteTopicState;
 use crate::outage::OutageState;
 use crate::pop::PopState;
 use crate::registration::RegisterBodyCache;
+use crate::replica_deletions::ReplicaReads;
 use crate::replica_set::ReplicaSetOptions;
 use crate::replication::Replication;
 use crate::role::{RoleState, role_at_start};
@@ -99,6 +100,7 @@ pub struct Broker {
     pub(crate) escaped: Arc<EscapedMessages>,
     pub(crate) system_topics: SystemTopics,
     pub(crate) deletions: deletion::PendingDeletions,
+    pub(crate) replica_reads: ReplicaReads,
     pub(crate) filters: Arc<FilterRegistry>,
     pub(crate) cold_data: Mutex<ColdDataFlowControl>,
     pub(crate) limits: RateLimits,
@@ -241,6 +243,7 @@ impl Broker {
             deletions: deletion::PendingDeletions::default(),
             tables,
             filters,
+            replica_reads: ReplicaReads::default(),
             cold_data: Mutex::default(),
             limits: RateLimits::default(),
             consumers: ConsumerRegistry::new(expire_after_ms),

@@ -25,7 +25,7 @@ pub(crate) type DeletionOffsets = BTreeMap<String, u64>;
 
 /// The format of [`RecentDeletions`] at the name servers.
 const FORMAT_VERSION: u32 = 1;
-/// The most topics that [`RecentDeletions`] names. Each replica reads them twice a second.
+/// The most topics that [`RecentDeletions`] names. A replica with consumers reads them twice a second.
 const RECENT_DELETIONS_MAX: usize = 64;
 
 /// The newest deletions of topics, with the physical offsets of their records.

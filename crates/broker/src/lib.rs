@@ -86,6 +86,7 @@ pub use held::HoldReason;
 pub use java_metadata_sync::{JavaMetadataSync, SyncedOffsets};
 pub use master_client::{MasterClient, MasterSyncError};
 pub use registration::Registration;
+pub use replica_deletions::ReplicaReads;
 pub use replica_set::ReplicaSetOptions;
 pub use replication::{
     Admission, Commit, CopyError, LogTransition, Need, Replication, ReplicationError, Wait,

@@ -1,10 +1,47 @@
 //! Keeps a replica from serving a topic whose deletion it has not copied yet. The node carries the
 //! [`RecentDeletions`] of the master to the other brokers.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Poll;
+
+use futures_util::task::AtomicWaker;
 
 use crate::broker::Broker;
 use crate::deleted_topics::RecentDeletions;
+
+/// Lets the node ask for deletions only while clients read at this replica.
+#[derive(Default)]
+pub struct ReplicaReads {
+    has_read: AtomicBool,
+    /// The node has stopped asking, so reads must wait for its next answer.
+    must_wait: AtomicBool,
+    node: AtomicWaker,
+}
+
+impl ReplicaReads {
+    /// Notes a read, and returns false if it must wait.
+    pub(crate) fn admit(&self) -> bool {
+        if !self.has_read.swap(true, Ordering::SeqCst) {
+            self.node.wake();
+        }
+        !self.must_wait.load(Ordering::SeqCst)
+    }
+
+    /// Whether a client has read since the last call.
+    pub fn take(&self) -> bool {
+        self.has_read.swap(false, Ordering::SeqCst)
+    }
+
+    /// Makes reads wait for [`Broker::note_announced_deletions`]. Ends when there is a read.
+    pub async fn suspend(&self) {
+        self.must_wait.store(true, Ordering::SeqCst);
+        std::future::poll_fn(|context| {
+            self.node.register(context.waker());
+            if self.has_read.load(Ordering::SeqCst) { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
+    }
+}
 
 impl Broker {
     /// Whether this broker is master, and knows of no successor.
@@ -37,6 +74,11 @@ impl Broker {
             self.founded().max(self.store.min_physical_offset().0)
         };
         self.tables.deleted_topics.note_announced(announced, known_before);
+        self.replica_reads.must_wait.store(false, Ordering::SeqCst);
+    }
+
+    pub fn replica_reads(&self) -> &ReplicaReads {
+        &self.replica_reads
     }
 
     /// The topics whose announced deletion this broker lacks, as a text for operators.

@@ -3,6 +3,8 @@
 //! A replica without a link to its master still serves consumers. If it lacks the deletion of a
 //! topic, it gives them offsets of the old topic, and they skip messages of a new one with that name.
 //! So the master records its [`RecentDeletions`] at the name servers, and the other brokers read them.
+//!
+//! An idle replica that sees its master does not ask. Its next read waits for one answer instead.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +18,8 @@ use crate::runtime::{RpcClient, Runtime};
 
 /// How often a broker that is not the master asks for deletions.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// A replica stops asking after this time without a read.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a master waits for its group to confirm that it still leads.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -42,20 +46,19 @@ impl DeletionNotices {
 
     /// Records the master's deletions at one name server. Each registration does this after a deletion,
     /// so the name server has the deletion before the creation of a new topic is answered.
-    pub(crate) async fn announce(&self, namesrv: &str, mut own: RecentDeletions) {
-        let Some(old) = self.entry.value_at(namesrv).await else { return };
+    /// Returns true if the name server has the deletions.
+    pub(crate) async fn announce(&self, namesrv: &str, mut own: RecentDeletions) -> bool {
+        let Some(old) = self.entry.value_at(namesrv).await else { return false };
         // A refilled broker does not know the oldest deletions, so those stay. All others that it lacks
         // were lost with an earlier master, or belong to another installation.
         own.merge(old.as_deref().unwrap_or_default(), self.store.min_physical_offset().0);
         let new = own.encode();
         if new == old.unwrap_or_else(|| RecentDeletions::default().encode()) {
-            return;
+            return true;
         }
         // A master that was replaced must not remove the deletions of its successor.
-        if self.runtime.timeout(CONFIRM_TIMEOUT, self.broker.confirm_lead()).await.unwrap_or(false)
-        {
-            self.entry.put(namesrv, &new).await;
-        }
+        self.runtime.timeout(CONFIRM_TIMEOUT, self.broker.confirm_lead()).await.unwrap_or(false)
+            && self.entry.put(namesrv, &new).await
     }
 
     /// Reads what the master has announced.
@@ -68,11 +71,23 @@ impl DeletionNotices {
         self.broker.note_announced_deletions(announced);
     }
 
-    /// Asks again and again. Never ends.
+    /// Asks again and again, while clients read here or the master is away. Never ends.
     pub(crate) async fn poll_forever(self) {
         let (mut last, mut logged) = (None, None);
+        let (runtime, reads) = (&self.runtime, self.broker.replica_reads());
+        let mut needed_at = runtime.instant();
         loop {
-            self.runtime.sleep(POLL_INTERVAL).await;
+            if runtime.elapsed(needed_at) < IDLE_TIMEOUT {
+                runtime.sleep(POLL_INTERVAL).await;
+            } else {
+                // The name servers may be gone, too, when the consumers of a lost master come.
+                while runtime.timeout(POLL_INTERVAL, reads.suspend()).await.is_err()
+                    && !self.broker.lacks_master()
+                {}
+            }
+            if reads.take() || self.broker.lacks_master() {
+                needed_at = runtime.instant();
+            }
             self.ask().await;
             let missed = self.broker.missed_deletions();
             // A healthy replica can hear of a deletion a moment before its record arrives.

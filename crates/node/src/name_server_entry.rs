@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use skua_config::BrokerConfig;
@@ -14,10 +15,12 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Command, ResponseCode};
 
 use crate::name_servers::NameServers;
-use crate::runtime::RpcClient;
+use crate::runtime::{RpcClient, Runtime};
 
 /// The time limit of one answer, in milliseconds.
 const RPC_TIMEOUT_MS: u64 = 1_000;
+/// The pause after a name server has not saved a value.
+const RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// The answers of all name servers for one entry.
 pub(crate) struct KvLookupResult {
@@ -84,29 +87,38 @@ impl NameServerEntry {
         (!is_busy).then(|| answer.fields.get("value").map(str::to_owned))
     }
 
-    /// Saves the value at one name server. Only the first failure is logged.
-    pub(crate) async fn put(&self, namesrv: &str, value: &str) {
+    /// Saves the value at one name server. Returns false after a failure, and logs the first one.
+    pub(crate) async fn put(&self, namesrv: &str, value: &str) -> bool {
         let (namespace, key) = (SKUA_NAMESPACE.into(), self.key.as_str().into());
         let put = PutKvConfig { namespace, key, value: value.into() };
-        if let Err(error) = self.client.request(namesrv, &put, RPC_TIMEOUT_MS).await
-            && !std::mem::replace(&mut lock(&self.state).has_warned, true)
-        {
+        let Err(error) = self.client.request(namesrv, &put, RPC_TIMEOUT_MS).await else {
+            return true;
+        };
+        if !std::mem::replace(&mut lock(&self.state).has_warned, true) {
             skua_coverage::warn!(
                 %error,
                 key = self.key,
                 "a name server has not saved an entry of this master; check its kvConfigPath"
             );
         }
+        false
     }
 
-    /// Saves the value at each name server that has another one.
-    pub(crate) async fn put_everywhere(&self, value: &str) {
+    /// Saves the value at each name server that has another one, and again when a name server may have
+    /// lost it. Never ends.
+    pub(crate) async fn keep(&self, runtime: &Runtime, value: &str) {
         let put = |namesrv: String| async move {
-            if self.value_at(&namesrv).await.is_some_and(|old| old.as_deref() != Some(value)) {
-                self.put(&namesrv, value).await;
-            }
+            let Some(old) = self.value_at(&namesrv).await else { return false };
+            old.as_deref() == Some(value) || self.put(&namesrv, value).await
         };
-        join_all(self.namesrvs.now().into_iter().map(put)).await;
+        let mut resets = self.namesrvs.resets.subscribe();
+        loop {
+            if join_all(self.namesrvs.now().into_iter().map(put)).await.contains(&false) {
+                runtime.timeout(RETRY_DELAY, resets.changed()).await.ok();
+            } else {
+                resets.changed().await.ok();
+            }
+        }
     }
 
     /// The command that removes the entry.

@@ -21,6 +21,8 @@ const NAME_SERVERS_MAX: usize = 64;
 pub struct NameServers {
     list: watch::Receiver<Vec<String>>,
     is_configured: bool,
+    /// Changes when a name server may be new, or may have lost its entries.
+    pub(crate) resets: watch::Sender<()>,
 }
 
 impl NameServers {
@@ -48,7 +50,7 @@ impl NameServers {
                 }
             });
         }
-        Ok(Self { list, is_configured })
+        Ok(Self { list, is_configured, resets: watch::Sender::new(()) })
     }
 
     /// Searches like a broker, with the keys of a proxy.

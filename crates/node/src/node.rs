@@ -285,7 +285,11 @@ impl BrokerNode {
         let ends_timed_work = Arc::<AtomicBool>::default();
         let mut tasks = vec![
             runtime.spawn(copies.clone().note_masters(broker.clone())),
-            runtime.spawn(copies.scrub(broker.clone(), store.clone())),
+            runtime.spawn(copies.scrub(
+                broker.clone(),
+                store.clone(),
+                raft.as_ref().map(RaftElector::control),
+            )),
         ];
         let mut threads = runtime.spawn_workers(&store)?;
         for work in ScheduledTaskKind::ALL {

@@ -170,7 +170,13 @@ impl NameServerLinks {
                 registered: AtomicBool::new(false),
             });
             let (jobs, queue) = mpsc::channel(QUEUED_REGISTRATIONS_MAX);
-            let telling = tell(server.clone(), self.reached.clone(), queue, parts.clone());
+            let telling = tell(
+                server.clone(),
+                self.reached.clone(),
+                queue,
+                self.list.resets.clone(),
+                parts.clone(),
+            );
             self.all.push(NameServerLink { server, jobs, _task: parts.runtime.spawn(telling) });
         }
         let servers = self.all.iter().map(|link| link.server.clone());
@@ -406,11 +412,14 @@ async fn tell(
     server: Arc<NameServer>,
     reached: Arc<RegistrationStatus>,
     mut jobs: mpsc::Receiver<RegistrationJob>,
+    resets: watch::Sender<()>,
     parts: RegistrarDependencies,
 ) {
     let mut was_well = None;
     // False while the name server answers probes but refuses registrations, so that the pauses grow.
     let mut may_hurry = true;
+    // The deletions that the name server has, unless it has restarted since the last job.
+    let mut announced = None;
     loop {
         let job = tokio::select! {
             biased;
@@ -428,12 +437,25 @@ async fn tell(
             // A success would hide that the name server has missed earlier changes.
             continue;
         }
+        // A name server that still knows this broker has not restarted, so it also has its entries.
+        let is_whole = !matches!(job.content, RegistrationScope::Changes);
+        let may_skip = matches!(job.content, RegistrationScope::EverythingIfChanged);
+        let is_known = (may_skip || is_whole && announced.is_some())
+            && has_version(&server.addr, &job, &parts).await;
+        let has_entries = is_known && announced == job.deletions;
+        if is_whole && !has_entries {
+            resets.send_replace(());
+        }
         let announce = async {
-            if let Some(deletions) = job.deletions.clone() {
-                parts.notices.announce(&server.addr, deletions).await;
-            }
+            let Some(deletions) = job.deletions.clone() else { return false };
+            has_entries || parts.notices.announce(&server.addr, deletions).await
         };
-        let (told, ()) = tokio::join!(biased; tell_one(&server.addr, &job, &parts), announce);
+        let register = async {
+            if is_known && may_skip { Ok(()) } else { tell_one(&server.addr, &job, &parts).await }
+        };
+        let (told, is_announced) = tokio::join!(biased; register, announce);
+        // A registration of changes can hide a restart, so the next whole one checks the entries.
+        announced = job.deletions.clone().filter(|_| is_whole && is_announced && told.is_ok());
         server.wants_all.store(told.is_err(), Ordering::Release);
         let well = told.is_ok();
         may_hurry |= well;
@@ -459,29 +481,30 @@ async fn probe(addr: &str, parts: &RegistrarDependencies) -> bool {
     parts.client.call(addr, Command::request(&asked), PROBE_TIMEOUT_MS).await.is_ok()
 }
 
+/// Whether the name server has this version of the topics. The question also counts as a heartbeat.
+async fn has_version(addr: &str, job: &RegistrationJob, parts: &RegistrarDependencies) -> bool {
+    let Some(Registration { header, version, .. }) = job.registration.as_deref() else {
+        return false;
+    };
+    let query = QueryDataVersion {
+        broker_name: header.broker_name.clone(),
+        broker_addr: header.broker_addr.clone(),
+        cluster_name: header.cluster_name.clone(),
+        broker_id: header.broker_id,
+    };
+    let asked = parts.client.request_with_body(addr, &query, json::to_vec(version), RPC_TIMEOUT_MS);
+    matches!(asked.await, Ok((QueryDataVersionResponse { changed: false }, _)))
+}
+
 async fn tell_one(
     addr: &str,
     job: &RegistrationJob,
     parts: &RegistrarDependencies,
 ) -> anyhow::Result<()> {
     let RegistrarDependencies { runtime, broker, client, role, .. } = parts;
-    let Some(Registration { header, body, version }) = job.registration.as_deref() else {
+    let Some(Registration { header, body, .. }) = job.registration.as_deref() else {
         return Ok(());
     };
-    if matches!(job.content, RegistrationScope::EverythingIfChanged) {
-        let query = QueryDataVersion {
-            broker_name: header.broker_name.clone(),
-            broker_addr: header.broker_addr.clone(),
-            cluster_name: header.cluster_name.clone(),
-            broker_id: header.broker_id,
-        };
-        let asked =
-            client.request_with_body(addr, &query, json::to_vec(version), RPC_TIMEOUT_MS).await;
-        // If the query fails, the registration is sent.
-        if let Ok((QueryDataVersionResponse { changed: false }, _)) = asked {
-            return Ok(());
-        }
-    }
     let request = Command::request(header).with_body(body.clone());
     let answer = client.call(addr, request, RPC_TIMEOUT_MS).await?;
     anyhow::ensure!(

@@ -19,6 +19,7 @@ use skua_protocol::{PhysicalOffset, ReplicaSetId, ResponseCode};
 use skua_remoting::CallError;
 use skua_store::{RepairSource, ReplicaFetchResult, Store, StoreOptions};
 
+use crate::elector::raft::RaftAdmin;
 use crate::known_master::KnownMaster;
 use crate::name_servers::NameServers;
 use crate::replica_set::{ReplicaSet, id_at, origin_at};
@@ -37,7 +38,8 @@ const MEMBERS_MAX: usize = 32;
 const RPC_TIMEOUT_MS: u64 = 3000;
 /// The time between two rounds of the scrub, and between two calls that have failed.
 const SCRUB_INTERVAL: Duration = Duration::from_secs(1);
-/// Rounds between two updates of the members.
+/// The members are updated in each of this many rounds after a change, because they may register late.
+/// While a member is missing, they are updated once in this many rounds.
 const ROUNDS_PER_MEMBER_REFRESH: u64 = 30;
 /// The pause of a reader that waits for an unreachable member, because it tries again at once.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
@@ -73,16 +75,12 @@ struct LocalBroker {
     replica_set: Option<Arc<ReplicaSet>>,
 }
 
+#[derive(Default)]
 struct RepairPeer {
-    listed: Instant,
+    /// Since when no name server lists this broker.
+    missing_since: Option<Instant>,
     /// When the last call ended, if it has failed.
     failed: Option<Instant>,
-}
-
-impl RepairPeer {
-    fn new(listed: Instant) -> Self {
-        Self { listed, failed: None }
-    }
 }
 
 impl fmt::Debug for RepairPeers {
@@ -109,8 +107,7 @@ impl RepairPeers {
 
     /// The brokers at these addresses.
     pub fn at<'a>(runtime: &Runtime, addresses: impl IntoIterator<Item = &'a str>) -> Self {
-        let members =
-            addresses.into_iter().map(|addr| (addr.to_owned(), RepairPeer::new(runtime.instant())));
+        let members = addresses.into_iter().map(|addr| (addr.to_owned(), RepairPeer::default()));
         let members = Mutex::new(members.take(MEMBERS_MAX).collect());
         Self { runtime: runtime.clone(), own: None, members, refreshed_at: Mutex::default() }
     }
@@ -127,7 +124,7 @@ impl RepairPeers {
         let mut master = KnownMaster::of(broker);
         loop {
             if let Some(addr) = master.refresh().address.clone().filter(|it| Some(it) != own) {
-                lock(&self.members).entry(addr).or_insert(RepairPeer::new(self.runtime.instant()));
+                lock(&self.members).entry(addr).or_default();
             }
             master.changed().await;
         }
@@ -154,15 +151,20 @@ impl RepairPeers {
         let Ok(Ok(listed)) = listed else { return };
         let lines: String = {
             let mut members = lock(&self.members);
-            for (_, addr) in listed {
-                let now = runtime.instant();
-                members.entry(addr).or_insert(RepairPeer::new(now)).listed = now;
+            for member in members.values_mut() {
+                member.missing_since.get_or_insert(runtime.instant());
             }
-            let mut times: Vec<_> = members.values().map(|member| member.listed).collect();
+            for (_, addr) in listed.into_iter().take(MEMBERS_MAX) {
+                members.entry(addr).or_default().missing_since = None;
+            }
+            let mut times: Vec<_> = members.values().filter_map(|it| it.missing_since).collect();
             times.sort_unstable();
-            let oldest = times.into_iter().nth_back(MEMBERS_MAX);
-            members.retain(|_, RepairPeer { listed, .. }| {
-                runtime.elapsed(*listed) < MEMBER_TTL && Some(*listed) > oldest
+            let oldest =
+                times.into_iter().take(members.len().saturating_sub(MEMBERS_MAX)).next_back();
+            members.retain(|_, member| {
+                member
+                    .missing_since
+                    .is_none_or(|at| runtime.elapsed(at) < MEMBER_TTL && Some(at) > oldest)
             });
             members.keys().map(|addr| format!("{addr}\n")).collect()
         };
@@ -276,8 +278,14 @@ impl RepairPeers {
         }
     }
 
-    /// Runs the store's scrub from the time when its log is first replicated.
-    pub(crate) async fn scrub(self: Arc<Self>, broker: Arc<Broker>, store: Arc<Store>) {
+    /// Runs the store's scrub from the time when its log is first replicated. Updates the members
+    /// after a change of the master, of the slaves, or of the Raft `group`.
+    pub(crate) async fn scrub(
+        self: Arc<Self>,
+        broker: Arc<Broker>,
+        store: Arc<Store>,
+        group: Option<Arc<RaftAdmin>>,
+    ) {
         let runtime = &self.runtime;
         let has_checksums = store.has_checksums();
         let slaves = || broker.slaves().0.len();
@@ -285,12 +293,29 @@ impl RepairPeers {
             runtime.sleep(SCRUB_INTERVAL).await;
         }
         let mut said = String::new();
+        let (mut seen, mut changed_in) = (None, 0);
         for round in 0_u64.. {
-            let is_new = round < ROUNDS_PER_MEMBER_REFRESH || lock(&self.members).len() < slaves();
+            let links = Vec::from_iter(broker.slaves().0.iter().map(|slave| slave.addr));
+            let peers: Vec<_> = group
+                .iter()
+                .flat_map(|it| Vec::from_iter(it.status().peers.iter().map(|peer| peer.id)))
+                .collect();
+            let expected = links.len().max(peers.len().saturating_sub(1));
+            let view = (broker.leadership(), links, peers);
+            if seen.as_ref() != Some(&view) {
+                (seen, changed_in) = (Some(view), round);
+            }
+            let is_due = {
+                let members = lock(&self.members);
+                let lacks_one = members.len() < expected
+                    || members.values().any(|it| it.missing_since.is_some());
+                round - changed_in < ROUNDS_PER_MEMBER_REFRESH
+                    || lacks_one && round.is_multiple_of(ROUNDS_PER_MEMBER_REFRESH)
+            };
             let bytes = broker.current_settings().store.scrub_bytes_per_second;
             let (copies, store) = (self.clone(), store.clone());
             let done = runtime.spawn_blocking(move |_| {
-                if is_new || round.is_multiple_of(ROUNDS_PER_MEMBER_REFRESH) {
+                if is_due {
                     copies.refresh_members();
                 }
                 store.scrub(u64::try_from(bytes).unwrap_or(0))

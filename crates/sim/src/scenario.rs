@@ -272,6 +272,15 @@ impl Scenario {
         self.0.site.ports.dropped.borrow_mut().insert((from.addr().ip(), code as i32));
     }
 
+    /// Lets `ms` milliseconds pass, and returns each request code that the server has got, with its count.
+    pub fn count_requests(&self, at: &Server, ms: i64) -> Vec<(i32, usize)> {
+        let received = &self.0.site.ports.received;
+        received.take();
+        self.sleep(ms);
+        let own = received.take().into_iter().filter(|((to, _), _)| *to == at.addr());
+        own.map(|((_, code), count)| (code, count)).collect()
+    }
+
     /// Changes all later answers of all servers.
     pub fn forge_answers(&self, forge: fn(&mut Command)) {
         self.0.site.ports.forge.set(Some(forge));

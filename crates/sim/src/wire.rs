@@ -33,6 +33,8 @@ pub struct ListenerRegistry {
     pub object_stores: Rc<ObjectStores>,
     /// The senders and codes of requests that never arrive.
     pub dropped: Rc<RefCell<BTreeSet<(IpAddr, i32)>>>,
+    /// The number of requests that each address has got, by their code.
+    pub received: RequestCounts,
     /// Changes all answers on their way.
     pub forge: Rc<Cell<Option<CommandMutator>>>,
     pub network: Network,
@@ -40,6 +42,7 @@ pub struct ListenerRegistry {
     streams: ListenerTable<StreamPort>,
 }
 
+type RequestCounts = Rc<RefCell<BTreeMap<(SocketAddr, i32), usize>>>;
 type CommandMutator = fn(&mut Command);
 type ListenerTable<T> = Rc<RefCell<BTreeMap<SocketAddr, Weak<T>>>>;
 
@@ -57,6 +60,7 @@ pub struct Server {
     connections: RefCell<Vec<Weak<Socket<Frame>>>>,
     /// Each request that is being served has a clone.
     running: Rc<()>,
+    received: RequestCounts,
 }
 
 fn refused() -> io::Error {
@@ -72,6 +76,7 @@ impl ListenerRegistry {
             streams: Rc::default(),
             dropped: Rc::default(),
             forge: Rc::default(),
+            received: Rc::default(),
         }
     }
 
@@ -103,8 +108,14 @@ impl ListenerRegistry {
         planted: Option<InjectedBug>,
     ) -> Rc<Server> {
         let (connections, running) = Default::default();
-        let server =
-            Rc::new(Server { process: process.clone(), service, planted, connections, running });
+        let server = Rc::new(Server {
+            process: process.clone(),
+            service,
+            planted,
+            connections,
+            running,
+            received: self.received.clone(),
+        });
         self.services.borrow_mut().insert((process.host.ip, port).into(), Rc::downgrade(&server));
         server
     }
@@ -132,6 +143,7 @@ impl ListenerRegistry {
         if let Some(answer) = server.planted.and_then(|planted| planted.receive(&mut request)) {
             return Some(answer);
         }
+        *self.received.borrow_mut().entry((to, request.code)).or_default() += 1;
         let id = ConnectionId(process.world().new_owner().0);
         let (socket, remote) = (SendWrapper::new(Weak::new()), SocketAddr::new(from.host, 1));
         let peer: Arc<dyn Peer> =
@@ -223,6 +235,7 @@ impl Server {
         connections.retain(|socket| socket.strong_count() > 0);
         connections.push(Rc::downgrade(&socket));
         let (process, service) = (self.process.clone(), self.service.clone());
+        let received = self.received.clone();
         let (planted, running) = (self.planted, self.running.clone());
         self.process.spawn(async move {
             let (host, world) = (&process.host, process.world());
@@ -236,6 +249,7 @@ impl Server {
             let ends = watch::Sender::new(());
             while let Some((number, mut request)) = poll_fn(|cx| socket.poll_next(cx)).await {
                 let code = request.code;
+                *received.borrow_mut().entry((socket.local, code)).or_default() += 1;
                 tracing::trace!(from = %socket.remote, to = %socket.local, code, fields = ?request.fields);
                 if planted == Some(InjectedBug::StoresTwice) && code == RequestCode::SendMessageV2 as i32 {
                     drop(service.clone().serve(&peer, request.clone(), host.now()));

@@ -61,7 +61,7 @@ use skua_protocol::{Command, Millis, RequestCode, sync};
 use crate::broker::Broker;
 use crate::broker::denied::is_send;
 use crate::broker::scheduled_tasks::note_outage;
-use crate::error::RequestError;
+use crate::error::{QueueUnavailable, RequestError};
 use crate::replication::Admission;
 use crate::role::Role;
 use crate::tables::{METADATA_POSITION_FIELD, REWIND_POSITION_FIELD};
@@ -131,6 +131,16 @@ fn serve(
     let Some((code, row)) = found else {
         return ServiceOutcome::Reply(not_served(broker, request.code));
     };
+    let reads = row
+        .queue
+        .is_some_and(|it| !matches!(it.about, QueueOperation::Send | QueueOperation::Commit));
+    if reads && !broker.leads() && !broker.replica_reads.admit() {
+        return ServiceOutcome::Later(Box::pin(serve_when_admitted(
+            broker.clone(),
+            peer.clone(),
+            request,
+        )));
+    }
     // A replica that forwards a request learns of a new master without a route.
     let is_of_client = row.share == RateLimitClass::Consumes || code == RequestCode::HeartBeat;
     if (is_of_client || is_send(&request)) && !forwarded::is_forwarded(&request) {
@@ -172,6 +182,23 @@ fn serve(
         _ if asks_old_queue(broker, &row) => forward::serve(call, request),
         _ => run(call, &row, request),
     }
+}
+
+/// Serves a read when this replica has asked which topics its master has deleted.
+async fn serve_when_admitted(
+    broker: Arc<Broker>,
+    peer: Arc<dyn Peer>,
+    request: Command,
+) -> Command {
+    const POLL_INTERVAL_MS: i64 = 5;
+    const TIMEOUT_MS: i64 = 10_000;
+    for _ in 0..TIMEOUT_MS / POLL_INTERVAL_MS {
+        broker.clock.sleep(POLL_INTERVAL_MS).await;
+        if broker.replica_reads.admit() {
+            return fetching::answer_of(serve(&broker, &peer, request, broker.clock.now())).await;
+        }
+    }
+    RequestError::from(QueueUnavailable::Stale).answer()
 }
 
 /// Whether this slave makes a change itself, because it will not get it from its master's log.

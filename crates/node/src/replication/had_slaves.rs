@@ -7,16 +7,12 @@
 //! does not count.
 
 use std::path::Path;
-use std::time::Duration;
 
 use skua_config::Settings;
 
 use crate::name_server_entry::NameServerEntry;
 use crate::name_servers::NameServers;
 use crate::runtime::{RpcClient, Runtime};
-
-/// How often the entry is checked, because a name server may be new or may have lost its disk.
-const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Clone)]
 pub(crate) struct HadSlavesMarker {
@@ -39,9 +35,6 @@ impl HadSlavesMarker {
 
     /// Keeps the entry at all name servers. Never ends.
     pub(crate) async fn keep(self, runtime: Runtime) {
-        loop {
-            self.entry.put_everywhere(&self.root).await;
-            runtime.sleep(RECHECK_INTERVAL).await;
-        }
+        self.entry.keep(&runtime, &self.root).await;
     }
 }

@@ -217,15 +217,6 @@ impl Evidence<'_> {
                 .has(60_000, EVER, |what| *what == EventKind::Operator { operation, is_done: true })
     }
 
-    /// True if the test has reported this at any time.
-    fn observed(&self, part: &str) -> bool {
-        self.has(
-            EVER,
-            EVER,
-            |what| matches!(what, EventKind::Observed { details, .. } if details.contains(part)),
-        )
-    }
-
     fn has_network_fault(&self, before: i64, after: i64) -> bool {
         self.has(before, after, |what| {
             matches!(what, EventKind::Impaired { how: Impairment::Network, .. })

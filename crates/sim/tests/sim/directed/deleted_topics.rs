@@ -70,6 +70,20 @@ fn a_slave_that_is_cut_off_hides_a_deleted_topic() {
     });
 }
 
+/// The slave has not noticed the cut, and has not asked the name server for a long time.
+#[test]
+fn an_idle_slave_hides_a_deleted_topic_from_its_first_reader() {
+    scenario(|sim| {
+        let [master, slave] = sim.pair("ASYNC_MASTER", "slaveReadEnable=true");
+        fill(sim, &master, &slave);
+        sim.sleep(20_000);
+        sim.cut(&master, &slave);
+        create_again(sim, &master);
+        assert_hides_only_the_old_topic(&slave);
+        assert_eq!((master.min_offset(TOPIC), master.max_offset(TOPIC)), (Some(0), Some(30)));
+    });
+}
+
 /// A slave that was down during the deletion. Its master has died just after the new messages.
 fn slave_alone(sim: &Scenario) -> Server {
     let [master, slave] = sim.pair("ASYNC_MASTER", "slaveReadEnable=true");

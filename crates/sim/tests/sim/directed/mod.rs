@@ -7,6 +7,7 @@ mod deleted_topics;
 mod fence;
 mod healing;
 mod held;
+mod idle;
 mod lost_records;
 mod object_store;
 mod one_log;
