@@ -1,7 +1,7 @@
 //! Starts and stops a broker with its store, its timed work, its elector and its registrations.
 
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -22,7 +22,7 @@ use crate::elector;
 use crate::elector::controller::{self, ControllerElector};
 use crate::elector::raft::{self, RaftAdmin, RaftElector, peers};
 use crate::java_slaves::JavaSlaves;
-use crate::last_run::{LastRun, RunFacts, Verdict};
+use crate::last_run::{LastRun, RunFacts};
 use crate::name_servers::NameServers;
 use crate::outbound::OutboundCalls;
 use crate::peer_auth::PeerAuth;
@@ -32,11 +32,13 @@ use crate::refill;
 use crate::registration::{self, Registrar, RegistrationStatus};
 use crate::repair_peers::RepairPeers;
 use crate::replica_set::ReplicaSet;
-use crate::replication::from_slaves::SlaveDiscovery;
-use crate::replication::{EpochLog, MasterStart, Replication};
+use crate::replication::from_slaves::{SLAVE_CONNECT_TIMEOUT_MS, SlaveDiscovery, SlaveFacts};
+use crate::replication::{EpochLog, MasterStart, Replication, slave_hosts};
 use crate::role::{Promotion, RoleChanger};
+use crate::role_requests;
 use crate::routes::RouteCache;
-use crate::runtime::{RpcOptions, Runtime, Task, Thread};
+use crate::runtime::{RpcClient, RpcOptions, Runtime, Task, Thread};
+use crate::start_plan::{ConfiguredRole, FirstStep, StartFacts, StartPlan};
 use crate::switch::{self, MasterSwitch};
 use crate::text::host_and_port;
 use crate::tiered::{self, UploadTask};
@@ -78,6 +80,9 @@ pub struct BrokerNode {
     copying: Option<UploadTask>,
     /// The scrub of the log, and the notices of deletions.
     tasks: Vec<Task>,
+    /// `None` in a Raft group.
+    switch: Option<Arc<MasterSwitch>>,
+    _role_requests: Task,
     ends_timed_work: Arc<AtomicBool>,
     threads: Vec<Thread>,
 }
@@ -100,11 +105,22 @@ impl BrokerNode {
             settings.broker.broker_id = i64::try_from(group.id.0).unwrap_or(1);
         }
         let settings = Arc::new(settings);
-        let is_slave = settings.store.broker_role == BrokerRole::Slave && group.is_none();
-        let OpenedStore { control, name_servers, copies, replica_set, may_be_javas, run } =
-            open_store(runtime, &settings, group.as_mut(), &address).await?;
-        let store = control.shared();
+        let opened = open_store(runtime, &settings, group.as_mut(), &address).await?;
+        let facts = opened.read_facts(runtime, &settings).await;
+        let plan = StartPlan::of(&facts);
+        plan.log(settings.store.store_path_root_dir.as_ref());
+        let planned = PlannedStart { settings, store_host, address, auth, group, facts, plan };
+        Self::run(runtime, opened, planned, open_ports).await
+    }
 
+    /// Builds the parts of the node, and carries the plan out.
+    async fn run<Ports>(
+        runtime: &Runtime,
+        OpenedStore { control, name_servers, copies, replica_set, client, slaves, .. }: OpenedStore,
+        PlannedStart { settings, store_host, address, auth, group, facts, plan }: PlannedStart,
+        open_ports: impl AsyncFnOnce(ServingContext<'_>) -> anyhow::Result<Ports>,
+    ) -> anyhow::Result<(Self, Ports)> {
+        let (store, root) = (control.shared(), Path::new(&settings.store.store_path_root_dir));
         // Otherwise the next start would take this one for a crash.
         let close = |_: &anyhow::Error| {
             if !store.recovered().was_killed {
@@ -113,36 +129,7 @@ impl BrokerNode {
         };
         let tiered = tiered::open(runtime, &settings, &store, &address).await.inspect_err(close)?;
 
-        let rules = ReplicaSetOptions::of(&settings);
-        let judged = run.judge();
-        let verdict =
-            if is_slave && !rules.has_elections { Verdict::Slave } else { judged.verdict };
-        if verdict == Verdict::MayHaveLost {
-            skua_coverage::warn!(
-                cause = judged.cause,
-                "the commit log may lack messages that consumers have seen"
-            );
-        }
-        let last_run = Arc::new(LastRun::new(runtime, &settings, run.page_cache, verdict));
-        let use_files = Path::new(&settings.store.store_path_root_dir)
-            .join("config")
-            .join(skua_store::USE_FILES_MARKER);
-        let (is_asked, was_used) = (runtime.disk().exists(&use_files), store.was_used_by_other());
-        let takes_files = is_asked || was_used && may_be_javas;
-        if takes_files {
-            let cause = if is_asked {
-                skua_store::USE_FILES_MARKER
-            } else {
-                "RocketMQ or Skua 0.2.0 has used this store"
-            };
-            tracing::info!(cause, "the tables are taken from the files in config/");
-        }
-
-        let withheld = store
-            .restore_high_watermark(judged.lost == skua_raft::LostWrites::None && !was_used)?;
-        if group.is_none() || judged.lost == skua_raft::LostWrites::None {
-            last_run.record();
-        }
+        let withheld = store.restore_high_watermark(plan.has_all_writes)?;
         if let Some(from) =
             withheld.filter(|_| settings.store.broker_role == BrokerRole::SyncMaster)
         {
@@ -152,26 +139,17 @@ impl BrokerNode {
                 "consumers get this part of the commit log only when a slave has it"
             );
         }
+        let last_run =
+            Arc::new(LastRun::new(runtime, &settings, facts.run.page_cache, plan.verdict));
+        // A member of a group first repairs its own files after a loss.
+        if !facts.has_raft_state || plan.has_all_writes {
+            last_run.record();
+        }
 
-        let client = runtime.client();
-        let slaves = SlaveDiscovery::new(
-            runtime.clone(),
-            client.clone(),
-            name_servers.clone(),
-            &address,
-            &settings,
-        );
-        let lacks = if is_slave || group.is_some() {
-            None
-        } else {
-            slaves
-                .find_missing_log(&store, settings.store.store_path_root_dir.as_ref(), verdict)
-                .await
-        };
+        let lacks = plan.missing_log();
         // An empty master may still get its log from a slave. Its promotion is checked after that.
-        let may_be_filled = lacks.is_some() && store.appended() == store.min_physical_offset();
         if let Some(tiered) = &tiered
-            && !(is_slave || rules.has_elections || may_be_filled)
+            && (plan.first_step == FirstStep::Lead || lacks.is_some() && !facts.is_log_empty)
         {
             tiered::check_folder(tiered, &settings).inspect_err(close)?;
         }
@@ -179,6 +157,13 @@ impl BrokerNode {
             control.become_replica();
             store.set_timer_delivers(false);
         }
+        let net = group.as_ref().map(|group| raft::network(runtime, group, address.clone(), &auth));
+        let leader_check = match &net {
+            Some(net) => raft::leader_check(runtime, net, &auth),
+            None => replica_set.as_ref().and_then(|set| set.check(&store, &auth)),
+        };
+        let checked = RpcOptions { check: leader_check.clone(), ..RpcOptions::default() };
+        let (role_requests, requests) = role_requests::channel();
         let epoch_log =
             store.is_controlled().then(|| EpochLog::open(runtime, control.clone(), &settings));
         let epoch_log = epoch_log.transpose()?;
@@ -203,10 +188,9 @@ impl BrokerNode {
             client: client.clone(),
             replicas: replicas.clone(),
             replication: elector::replication(control.clone(), replicas.clone(), epoch_log.clone()),
-            role: Default::default(),
-            switch: Default::default(),
-            group: Default::default(),
-            to_replicas: Default::default(),
+            role_requests,
+            group: net.clone(),
+            to_replicas: runtime.client_with(checked),
             replica_set: replica_set.clone(),
             epoch_log: epoch_log.clone(),
         });
@@ -215,8 +199,8 @@ impl BrokerNode {
             store: store.clone(),
             tiered: tiered.clone(),
             runtime: outbound.clone(),
-            replica_set: rules,
-            takes_files,
+            replica_set: ReplicaSetOptions::of(&settings),
+            takes_files: plan.tables_from_files,
             replication: outbound.replication.clone(),
             address: store_host,
             broker_addr: address.clone(),
@@ -225,10 +209,8 @@ impl BrokerNode {
             salt: runtime.now().0 as u32,
         };
         let broker = Broker::new(options, runtime.now())?;
-        let has_records = store.min_physical_offset() < store.appended();
-        if group.is_some() && may_be_javas && has_records && !broker.has_tables_from_log() {
-            // This log founds the group. The other members copy only the log, and each of them may be
-            // the first leader.
+        if plan.first_step == FirstStep::FoundGroup && !broker.has_tables_from_log() {
+            // The other members copy only the log, and each of them may be the first leader.
             control.open_appends();
             broker.log_tables_of_files(last_run.succession(), runtime.now())?;
             control.close_appends();
@@ -242,17 +224,22 @@ impl BrokerNode {
             last_run,
             tiered.clone(),
         );
-        let _ = outbound.role.set(Arc::downgrade(&role));
-        if !is_slave && !rules.has_elections && lacks.is_none() {
-            let succession = role.last_run.succession();
-            let promotion = Promotion { epoch: None, succession, slaves_come_ms: None };
+        if plan.first_step == FirstStep::Lead {
+            if facts.slaves.noted > Some(0) {
+                slave_hosts::forget(runtime, root);
+            }
+            let promotion = Promotion {
+                epoch: None,
+                succession: role.last_run.succession(),
+                slaves_come_ms: plan.awaits_slaves.then_some(SLAVE_CONNECT_TIMEOUT_MS),
+            };
             drop(role.promote(promotion, || Ok(())).await?);
         }
-        if was_used && !takes_files {
+        if facts.was_used_by_other && !plan.tables_from_files {
             store.sign()?;
         }
-        if is_asked {
-            runtime.disk().remove(&use_files)?;
+        if facts.asks_for_files {
+            runtime.disk().remove(&use_files_marker(root))?;
         }
         if lacks.is_some() || epoch_log.is_some() {
             // Requests wait for a short time, until the broker has its role.
@@ -260,9 +247,9 @@ impl BrokerNode {
         }
         broker.follow_store();
 
-        let raft = match group {
-            Some(group) => {
-                match RaftElector::start(runtime, group, &role, &control, &settings, &auth).await {
+        let raft = match group.zip(net) {
+            Some((group, net)) => {
+                match RaftElector::start(runtime, group, &role, &control, &settings, net).await {
                     Ok(raft) => Some(raft),
                     Err(error) => {
                         return Err(
@@ -273,15 +260,6 @@ impl BrokerNode {
             }
             None => None,
         };
-        let leader_check = match &raft {
-            Some(raft) => raft.leader_check(&auth),
-            None => replica_set.as_ref().and_then(|set| set.check(&store, &auth)),
-        };
-        let checked = RpcOptions { check: leader_check.clone(), ..RpcOptions::default() };
-        let _ = outbound.to_replicas.set(runtime.client_with(checked));
-        if let Some(raft) = &raft {
-            let _ = outbound.group.set(raft.control());
-        }
         let ends_timed_work = Arc::<AtomicBool>::default();
         let mut tasks = vec![
             runtime.spawn(copies.clone().note_masters(broker.clone())),
@@ -347,8 +325,8 @@ impl BrokerNode {
                 serves: serves.clone(),
             });
         let member = parts.map(|parts| ControllerElector::start(parts, address)).transpose()?;
-        if replication.is_some() {
-            let _ = outbound.switch.set(Arc::new(MasterSwitch::new(switch::SwitchDependencies {
+        let switch = replication.is_some().then(|| {
+            Arc::new(MasterSwitch::new(switch::SwitchDependencies {
                 runtime: runtime.clone(),
                 role: Arc::downgrade(&role),
                 store: store.clone(),
@@ -356,8 +334,11 @@ impl BrokerNode {
                 client: client.clone(),
                 name_servers: name_servers.clone(),
                 elections: member.as_ref().map(ControllerElector::elections),
-            })));
-        }
+            }))
+        });
+        let admin = raft.as_ref().map(RaftElector::control);
+        let serving =
+            role_requests::serve(runtime.clone(), requests, role.clone(), switch.clone(), admin);
         let mut online = serves.subscribe();
         let acting =
             ActingMasterTasks::start(runtime, &broker, &name_servers, &client, &mut online);
@@ -382,6 +363,8 @@ impl BrokerNode {
             member,
             copying,
             tasks,
+            switch,
+            _role_requests: runtime.spawn(serving),
             ends_timed_work,
             threads,
         };
@@ -441,7 +424,7 @@ impl BrokerNode {
     /// the master, and its object store lacks the end of the log.
     pub async fn stop(self, close_ports: impl Future<Output = ()>) -> anyhow::Result<()> {
         let runtime = &self.outbound.runtime;
-        if let Some(switch) = self.outbound.switch.get() {
+        if let Some(switch) = &self.switch {
             switch.stop().await;
         }
         let was_master = self.broker.is_master();
@@ -487,15 +470,49 @@ impl BrokerNode {
     }
 }
 
+struct PlannedStart {
+    settings: Arc<Settings>,
+    store_host: SocketAddr,
+    address: String,
+    auth: PeerAuth,
+    group: Option<RaftOptions>,
+    facts: StartFacts,
+    plan: StartPlan,
+}
+
 struct OpenedStore {
     control: StoreControl,
     name_servers: NameServers,
     copies: Arc<RepairPeers>,
     /// `None` in a Raft group.
     replica_set: Option<Arc<ReplicaSet>>,
-    /// False for the store of a member of a Raft group, which RocketMQ cannot open.
-    may_be_javas: bool,
+    client: RpcClient,
+    slaves: SlaveDiscovery,
+    has_raft_state: bool,
     run: RunFacts,
+}
+
+impl OpenedStore {
+    async fn read_facts(&self, runtime: &Runtime, settings: &Settings) -> StartFacts {
+        let (store, root) = (&self.control, Path::new(&settings.store.store_path_root_dir));
+        let role = ConfiguredRole::of(settings);
+        StartFacts {
+            role,
+            run: self.run.clone(),
+            is_log_empty: store.appended() == store.min_physical_offset(),
+            was_used_by_other: store.was_used_by_other(),
+            has_raft_state: self.has_raft_state,
+            asks_for_files: runtime.disk().exists(&use_files_marker(root)),
+            slaves: match role {
+                ConfiguredRole::Master => self.slaves.read_facts(store, root).await,
+                _ => SlaveFacts::default(),
+            },
+        }
+    }
+}
+
+fn use_files_marker(root: &Path) -> PathBuf {
+    root.join("config").join(skua_store::USE_FILES_MARKER)
 }
 
 /// Does what the last run has requested, and opens the store. Damage is healed from other brokers.
@@ -512,7 +529,7 @@ async fn open_store(
     refill::set_aside_at_start(disk, &options, is_slave, group.is_some())?;
     // Some of the next steps write into the store's folder before the store is opened.
     check_start(&options, disk).with_context(cannot_open)?;
-    if !is_slave && group.is_none() && !settings.broker.enable_controller_mode {
+    if ConfiguredRole::of(settings) == ConfiguredRole::Master {
         check_tables(&options, disk).with_context(cannot_open)?;
     }
     let replica_set = group.is_none().then(|| ReplicaSet::open(runtime, &root));
@@ -532,7 +549,7 @@ async fn open_store(
     if settings.broker.enable_controller_mode {
         ControllerElector::prepare(runtime, &mut options, settings);
     }
-    let may_be_javas = options.void_from.is_none();
+    let has_raft_state = options.void_from.is_some();
     let ends_at = refill::truncation_at_start(disk, &root, is_slave)?;
     options.ends_at = ends_at;
     let store = match copies.open_store(options).await {
@@ -545,7 +562,24 @@ async fn open_store(
     if ends_at.is_some() {
         refill::truncation_done(disk, &root)?;
     }
-    Ok(OpenedStore { control, name_servers, copies, replica_set, may_be_javas, run })
+    let client = runtime.client();
+    let slaves = SlaveDiscovery::new(
+        runtime.clone(),
+        client.clone(),
+        name_servers.clone(),
+        address,
+        settings,
+    );
+    Ok(OpenedStore {
+        control,
+        name_servers,
+        copies,
+        replica_set,
+        client,
+        slaves,
+        has_raft_state,
+        run,
+    })
 }
 
 /// Runs one kind of the broker's timed work at each of its deadlines, and when the broker asks for it.

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::IpAddr;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::Arc;
 
 use futures_util::future::select_ok;
 use futures_util::task::AtomicWaker;
@@ -17,20 +17,15 @@ use skua_remoting::CallError;
 use tokio::sync::Semaphore;
 
 use crate::elector::ElectorReplication;
-use crate::elector::raft::RaftAdmin;
+use crate::elector::raft::PeerNetwork;
 use crate::peer_brokers::PeerBrokerClient;
 use crate::registration::RegistrationRequests;
 use crate::repair_peers::RepairPeers;
 use crate::replica_set::ReplicaSet;
 use crate::replication::EpochLog;
-use crate::role::RoleChanger;
+use crate::role_requests::{RoleRequest, RoleRequestSender};
 use crate::routes::RouteCache;
 use crate::runtime::{RpcClient, Runtime};
-use crate::switch::MasterSwitch;
-
-/// Why a role cannot be moved yet.
-const BROKER_STARTING_ERROR: &str = "the broker is starting, or its group decides who is master";
-const NO_ELECTION_GROUP_ERROR: &str = "this broker is in no group that elects its master";
 
 /// The time limit of a call to all replicas. Clients wait for 3 seconds by default.
 const REPLICA_CALL_TIMEOUT_MS: u64 = 2_000;
@@ -53,29 +48,15 @@ pub(crate) struct OutboundCalls {
     pub client: RpcClient,
     pub replicas: Arc<Replicas>,
     pub replication: Arc<dyn ElectorReplication>,
-    /// Set before the ports open.
-    pub role: OnceLock<Weak<RoleChanger>>,
-    /// Set when the broker has started.
-    pub switch: OnceLock<Arc<MasterSwitch>>,
-    /// Set if a group elects its master.
-    pub group: OnceLock<Arc<RaftAdmin>>,
-    /// Calls only brokers of this replica set or Raft group. Set before the ports open.
-    pub to_replicas: OnceLock<RpcClient>,
+    pub role_requests: RoleRequestSender,
+    /// The connections to the other members of a Raft group.
+    pub group: Option<Arc<PeerNetwork>>,
+    /// Calls only brokers of this replica set or Raft group.
+    pub to_replicas: RpcClient,
     /// `None` in a Raft group.
     pub replica_set: Option<Arc<ReplicaSet>>,
     /// Set in controller mode.
     pub epoch_log: Option<Arc<EpochLog>>,
-}
-
-impl OutboundCalls {
-    /// A change of roles must not stop halfway because the connection of its request ends.
-    fn to_its_end<T: Send + 'static>(
-        &self,
-        work: impl Future<Output = Result<T, String>> + Send + 'static,
-    ) -> BoxFuture<Result<T, String>> {
-        let done = self.runtime.run_to_end(work);
-        Box::pin(async { done.await.map_err(|error| error.to_string())? })
-    }
 }
 
 fn call(
@@ -116,9 +97,8 @@ impl BrokerRuntime for OutboundCalls {
 
     fn master_is_at(&self, ha: &str, address: Option<&str>) {
         self.ask_controller();
-        if let Some(role) = self.role.get().and_then(Weak::upgrade) {
-            role.master_found(Some(ha), address);
-        }
+        let (ha, address) = (ha.to_owned(), address.map(str::to_owned));
+        self.role_requests.hint(RoleRequest::MasterIsAt { ha, address });
     }
 
     fn slaves(&self, end: PhysicalOffset) -> (Vec<SlaveProgress>, Vec<(IpAddr, String)>) {
@@ -168,7 +148,7 @@ impl BrokerRuntime for OutboundCalls {
         request: Command,
         timeout_ms: u64,
     ) -> BoxFuture<Result<Command, RpcError>> {
-        call(self.to_replicas.get().unwrap_or(&self.client), addr, request, timeout_ms)
+        call(&self.to_replicas, addr, request, timeout_ms)
     }
 
     fn call_replicas(&self, request: Command) -> BoxFuture<bool> {
@@ -216,29 +196,25 @@ impl BrokerRuntime for OutboundCalls {
     }
 
     fn raft_control(&self, asked: RaftControl) -> BoxFuture<Result<Vec<u8>, String>> {
-        let group = self.group.get().cloned();
-        self.to_its_end(async move { group.ok_or(NO_ELECTION_GROUP_ERROR)?.handle(asked).await })
+        self.role_requests.call(|reply| RoleRequest::Raft(asked, reply))
     }
 
     fn group_status(&self) -> Option<BoxFuture<Result<Vec<u8>, String>>> {
         let asked = RaftControl { action: "status".into(), id: None, address: None };
-        let group = self.group.get()?.clone();
-        Some(Box::pin(async move { group.handle(asked).await }))
+        self.group.is_some().then(|| self.raft_control(asked))
     }
 
     fn has_replica_at(&self, host: IpAddr) -> bool {
         self.replicas.has_slave_at(host)
-            || self.group.get().is_some_and(|group| group.has_member_at(host))
+            || self.group.as_ref().is_some_and(|group| group.has_guest_at(host))
     }
 
     fn hand_over(&self, asked: HandOver) -> BoxFuture<Result<HandOverResponse, String>> {
-        let switch = self.switch.get().cloned();
-        self.to_its_end(async move { switch.ok_or(BROKER_STARTING_ERROR)?.hand_over(asked).await })
+        self.role_requests.call(|reply| RoleRequest::HandOver(asked, reply))
     }
 
     fn take_over(&self, asked: TakeOver) -> BoxFuture<Result<TakeOverResponse, String>> {
-        let switch = self.switch.get().cloned();
-        self.to_its_end(async move { switch.ok_or(BROKER_STARTING_ERROR)?.take_over(asked).await })
+        self.role_requests.call(|reply| RoleRequest::TakeOver(asked, reply))
     }
 
     fn save_settings(&self, settings: &Settings) -> io::Result<()> {

@@ -58,7 +58,7 @@ const LOG_QUERY_TIMEOUT_MS: u64 = 2_400;
 /// How long to wait for further name servers after one has answered.
 const NAMESRV_GRACE_PERIOD: Duration = Duration::from_millis(100);
 /// How long a master that waits for copies waits for the slaves that it has asked, in milliseconds.
-const SLAVE_CONNECT_TIMEOUT_MS: i64 = 5_000;
+pub(crate) const SLAVE_CONNECT_TIMEOUT_MS: i64 = 5_000;
 /// The pause after a failed promotion.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How often a master that does not serve logs the reason.
@@ -78,6 +78,34 @@ pub(crate) enum MissingLog {
     Everything,
     /// The whole log or nothing: the store is empty and no name server answers.
     Unknown,
+}
+
+/// The facts that a starting master has about its slaves.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct SlaveFacts {
+    /// An operator has created the file `filling`.
+    pub is_filling: bool,
+    /// The slaves that may have had unflushed records; `None` if this master never had a slave.
+    pub noted: Option<usize>,
+    /// For an empty store: whether the name servers know or remember a slave. `None` if none answers.
+    pub are_known: Option<bool>,
+    /// The slaves that have answered, and those of them with a longer log.
+    pub answered: usize,
+    pub ahead: usize,
+}
+
+impl SlaveFacts {
+    pub(crate) fn missing_log(&self, is_empty: bool, verdict: Verdict) -> Option<MissingLog> {
+        match (self.noted, self.are_known) {
+            _ if self.is_filling => Some(MissingLog::Everything),
+            (Some(slaves @ 1..), _) if verdict == Verdict::MayHaveLost => {
+                Some(MissingLog::End { slaves })
+            }
+            (_, None) if is_empty => Some(MissingLog::Unknown),
+            (_, Some(true)) if is_empty => Some(MissingLog::Everything),
+            _ => (self.ahead > 0).then_some(MissingLog::End { slaves: self.ahead }),
+        }
+    }
 }
 
 /// Finds the slaves of a starting master.
@@ -108,43 +136,26 @@ impl SlaveDiscovery {
         Self { runtime, client, namesrvs, cluster, broker_name, own_addr, had_slaves }
     }
 
-    /// Finds out which part of the log this master may lack. Asks name servers only if the store is
-    /// empty or has had slaves. The name servers get [`RPC_TIMEOUT_MS`] to answer, and the slaves the same
-    /// time again.
-    pub(crate) async fn find_missing_log(
-        &self,
-        store: &Store,
-        root: &Path,
-        verdict: Verdict,
-    ) -> Option<MissingLog> {
-        let runtime = &self.runtime;
-        if runtime.disk().exists(&root.join(FILL_MARKER_FILE)) {
-            return Some(MissingLog::Everything);
-        }
-        let noted = slave_hosts::noted(runtime, root);
-        if let Some(slaves) = noted.filter(|slaves| *slaves > 0 && verdict == Verdict::MayHaveLost)
-        {
-            return Some(MissingLog::End { slaves });
-        }
+    /// Asks name servers only if the store is empty or has had slaves. The name servers get
+    /// [`RPC_TIMEOUT_MS`] to answer, and the slaves the same time again.
+    pub(crate) async fn read_facts(&self, store: &Store, root: &Path) -> SlaveFacts {
+        let mut facts = SlaveFacts {
+            is_filling: self.runtime.disk().exists(&root.join(FILL_MARKER_FILE)),
+            noted: slave_hosts::noted(&self.runtime, root),
+            ..SlaveFacts::default()
+        };
         if store.appended() == store.min_physical_offset() {
             let (addrs, has_lost) = tokio::join!(self.addresses(), self.has_lost_store(root));
-            let Some((addrs, has_lost)) = addrs.zip(has_lost) else {
-                return Some(MissingLog::Unknown);
-            };
-            return (!addrs.is_empty() || has_lost).then_some(MissingLog::Everything);
-        }
-        noted?;
-        let addrs = self.addresses().await.unwrap_or_default();
-        let surveys =
-            join_all(addrs.iter().map(|addr| survey(&self.client, addr, RPC_TIMEOUT_MS))).await;
-        let have_more = surveys.iter().flatten().filter(|slave| slave.end > store.appended().0);
-        match have_more.count() {
-            0 => {
-                slave_hosts::forget(runtime, root);
-                None
+            facts.are_known = addrs.zip(has_lost).map(|(addrs, lost)| !addrs.is_empty() || lost);
+        } else if facts.noted.is_some() {
+            let addrs = self.addresses().await.unwrap_or_default();
+            let surveys = addrs.iter().map(|addr| survey(&self.client, addr, RPC_TIMEOUT_MS));
+            for slave in join_all(surveys).await.iter().flatten() {
+                facts.answered += 1;
+                facts.ahead += usize::from(slave.end > store.appended().0);
             }
-            slaves => Some(MissingLog::End { slaves }),
         }
+        facts
     }
 
     /// The addresses of this broker's slaves, as the name servers know them. `None` if no name
@@ -353,10 +364,8 @@ impl LogRecoveryFromSlaves {
                 );
             }
             runtime.sleep(POLL_INTERVAL).await;
-            let lacks = self
-                .slaves
-                .find_missing_log(store, &self.root, self.shared.role.last_run.verdict())
-                .await;
+            let facts = self.slaves.read_facts(store, &self.root).await;
+            let lacks = facts.missing_log(self.is_empty(), self.shared.role.last_run.verdict());
             if lacks != Some(MissingLog::Unknown) {
                 // A name server that has lost its disk may not know a slave that has connected here.
                 let may_have_slave = connected.notified().now_or_never();

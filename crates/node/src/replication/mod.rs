@@ -11,7 +11,7 @@ mod link;
 mod master;
 pub(super) mod peer_log;
 mod slave;
-mod slave_hosts;
+pub(crate) mod slave_hosts;
 pub(super) mod tables;
 mod truncation;
 

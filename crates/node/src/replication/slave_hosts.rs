@@ -67,7 +67,7 @@ pub(super) fn noted(runtime: &Runtime, root: &Path) -> Option<usize> {
 }
 
 /// Empties the file after the slaves were asked.
-pub(super) fn forget(runtime: &Runtime, root: &Path) {
+pub(crate) fn forget(runtime: &Runtime, root: &Path) {
     let path = root.join(SLAVES_FILE);
     if let Err(error) = runtime.disk().write_whole(&path, b"") {
         skua_coverage::warn!(path = %path.display(), %error, "the file cannot be emptied");

@@ -70,12 +70,6 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         },
     },
     KnownFault {
-        name: "a crash in the first start causes a pause",
-        seed: 4369,
-        anomalies: &[NeedlessPause],
-        matches: |it| it.logged(EVER, 0, r#"consumers have seen cause="a crash""#),
-    },
-    KnownFault {
         name: "a slave cannot follow a master that was restored to before its first file",
         seed: 761,
         anomalies: OUTAGE,

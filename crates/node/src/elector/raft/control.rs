@@ -63,11 +63,6 @@ impl RaftAdmin {
         self.handle.status()
     }
 
-    /// Returns true if another member is connected from this host.
-    pub(crate) fn has_member_at(&self, host: std::net::IpAddr) -> bool {
-        self.handle.has_member_at(host)
-    }
-
     /// Runs `append` unless the store's `epoch` has ended. May wait for the disk.
     pub(crate) fn append_in<T>(&self, epoch: Epoch, append: impl FnOnce() -> T) -> Option<T> {
         self.handle.append_in(epoch, append)
@@ -303,8 +298,8 @@ fn can_lead(peer: &PeerStatus) -> bool {
         && peer.lag.is_some_and(|lag| lag < LAG_BYTES_MAX)
 }
 
-pub(super) fn origin_text(status: &RaftNodeStatus) -> String {
-    format!("{:016x}", status.origin)
+pub(super) fn origin_text(origin: u64) -> String {
+    format!("{origin:016x}")
 }
 
 fn show(status: &RaftNodeStatus) -> RaftStatus {
@@ -329,7 +324,7 @@ fn show(status: &RaftNodeStatus) -> RaftStatus {
     });
     RaftStatus {
         group: status.group.clone(),
-        origin: Some(origin_text(status)),
+        origin: Some(origin_text(status.origin)),
         id: name(status.id),
         role: match status.role {
             RaftRole::Leader { .. } => "leader",

@@ -116,10 +116,6 @@ impl RaftHandle {
         lock(&self.0.status).clone()
     }
 
-    pub(crate) fn has_member_at(&self, host: std::net::IpAddr) -> bool {
-        self.0.net.has_guest_at(host)
-    }
-
     /// See [`RaftNode::set_may_lack_entries`].
     pub(crate) fn mark_log_complete(&self) {
         let _ = self.0.events.send(RaftEvent::EndDoubt);

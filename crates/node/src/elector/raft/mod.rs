@@ -31,7 +31,7 @@ pub use control::RaftAdmin;
 pub use diverged::RestartRequired;
 pub(crate) use diverged::replace_if_broken;
 use member::{RaftDriver, RaftHandle};
-use net::PeerNetwork;
+pub(crate) use net::PeerNetwork;
 use same_group::RaftGroupCheck;
 
 /// Sets the options that a member's store needs.
@@ -46,25 +46,39 @@ pub(crate) fn prepare_store(
     Ok(())
 }
 
-/// Opens the group's files and connects to the members. `address` is the address for clients.
+/// The connections of a member, before it has any. `address` is its address for clients.
+pub(crate) fn network(
+    runtime: &Runtime,
+    options: &RaftOptions,
+    address: String,
+    auth: &PeerAuth,
+) -> Arc<PeerNetwork> {
+    let configured = options.peers.iter().map(|peer| (peer.id, peer.address.clone())).collect();
+    let (runtime, auth) = (runtime.clone(), auth.clone());
+    PeerNetwork::new(runtime, options.id, address, configured, auth, options.group_hash())
+}
+
+/// The check for connections to the leader's port for clients. `None` with access control but
+/// without an account for brokers, because the leader would refuse the question.
+pub(crate) fn leader_check(
+    runtime: &Runtime,
+    net: &Arc<PeerNetwork>,
+    auth: &PeerAuth,
+) -> Option<Arc<dyn ServerCheck>> {
+    let (net, account, runtime) = (net.clone(), auth.account.clone(), runtime.clone());
+    let check = RaftGroupCheck { net, account, runtime, has_failed: <_>::default() };
+    auth.may_ask().then(|| Arc::new(check) as _)
+}
+
+/// Opens the group's files and connects to the members.
 async fn open_member(
     runtime: &Runtime,
     options: RaftOptions,
     store: &StoreControl,
     settings: &Settings,
-    address: String,
-    auth: &PeerAuth,
+    net: &Arc<PeerNetwork>,
     may_lack_entries: bool,
-) -> anyhow::Result<(RaftDriver, Arc<PeerNetwork>, watch::Receiver<RaftRole>)> {
-    let configured = options.peers.iter().map(|peer| (peer.id, peer.address.clone())).collect();
-    let net = PeerNetwork::new(
-        runtime.clone(),
-        options.id,
-        address,
-        configured,
-        auth.clone(),
-        options.group_hash(),
-    );
+) -> anyhow::Result<(RaftDriver, watch::Receiver<RaftRole>)> {
     let tick = Duration::from_millis(options.tick_ms);
     let disk = runtime.disk().clone();
     let opened = store.clone();
@@ -77,7 +91,7 @@ async fn open_member(
     let member = RaftDriver::new(runtime, group, store.clone(), net.clone(), roles, tick)?;
     peers::warn_of_members(settings, &member.handle().status());
     store.on_round(member.handle().on_round());
-    Ok((member, net, changes))
+    Ok((member, changes))
 }
 
 pub(crate) struct RaftElector {
@@ -99,16 +113,15 @@ impl RaftElector {
         role: &Arc<RoleChanger>,
         store: &StoreControl,
         settings: &Settings,
-        auth: &PeerAuth,
+        net: Arc<PeerNetwork>,
     ) -> anyhow::Result<Self> {
         let preferred = peers::preferred(settings)?;
         let (host, port) = (&settings.server.bind_address, peers::own_port(&options)?);
         let listener = runtime.network().listen(host, port).context("dLegerPeers")?;
-        let address = role.broker.unregistration().broker_addr.to_string();
         let (id, syncs) = (options.id, options.sync);
         let may_lack_entries = role.last_run.verdict().needs_pause();
-        let (member, net, changes) =
-            open_member(runtime, options, store, settings, address, auth, may_lack_entries).await?;
+        let (member, changes) =
+            open_member(runtime, options, store, settings, &net, may_lack_entries).await?;
         // Only now do the group's files have all that follows from the last run.
         let last_run = role.last_run.clone();
         runtime.spawn_blocking(move |_| last_run.record()).await?;
@@ -144,8 +157,8 @@ impl RaftElector {
         settings: &Settings,
         auth: &PeerAuth,
     ) -> anyhow::Result<Self> {
-        let (member, net, _) =
-            open_member(runtime, options, store, settings, String::new(), auth, false).await?;
+        let net = network(runtime, &options, String::new(), auth);
+        let (member, _) = open_member(runtime, options, store, settings, &net, false).await?;
         let handle = member.handle();
         let control = Arc::new(RaftAdmin::new(runtime.clone(), None, handle.clone(), Vec::new()));
         let tasks = vec![
@@ -169,19 +182,6 @@ impl RaftElector {
     /// Returns when the process must restart, because the store must be replaced.
     pub(crate) async fn wants_restart(&self) {
         self.restart.notified().await;
-    }
-
-    /// The check for connections to the leader's port for clients. `None` with access control but
-    /// without an account for brokers, because the leader would refuse the question.
-    pub(crate) fn leader_check(&self, auth: &PeerAuth) -> Option<Arc<dyn ServerCheck>> {
-        let (member, runtime) = (self.handle.clone(), self.runtime.clone());
-        let check = RaftGroupCheck {
-            member,
-            account: auth.account.clone(),
-            runtime,
-            has_failed: <_>::default(),
-        };
-        auth.may_ask().then(|| Arc::new(check) as _)
     }
 
     pub(crate) fn control(&self) -> Arc<RaftAdmin> {

@@ -117,6 +117,8 @@ pub(crate) struct PeerNetwork {
     permits: Arc<PeerConnections>,
     /// The hash of the group's name.
     group: u64,
+    /// The origin, as the group said last. It changes when a new member joins its group.
+    origin: Mutex<u64>,
 }
 
 impl PeerNetwork {
@@ -140,12 +142,17 @@ impl PeerNetwork {
             clients: Mutex::default(),
             held: Arc::default(),
             permits: Arc::default(),
+            origin: Mutex::default(),
             group,
         })
     }
 
     pub(crate) fn client_address(&self, of: PeerId) -> Option<String> {
         lock(&self.clients).get(&of).cloned()
+    }
+
+    pub(super) fn origin(&self) -> u64 {
+        *lock(&self.origin)
     }
 
     fn own_address(&self) -> &str {
@@ -162,6 +169,7 @@ impl PeerNetwork {
             peer.address = choose_address(&peer.address, configured, announced).to_owned();
         }
         drop(guests);
+        *lock(&self.origin) = status.origin;
         *lock(&self.members) =
             status.peers.iter().map(|peer| (peer.id, peer.address.clone())).collect();
         self.connect_all();

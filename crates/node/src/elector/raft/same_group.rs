@@ -11,12 +11,12 @@ use skua_protocol::{Command, ResponseCode};
 use skua_remoting::ServerCheck;
 
 use super::control::origin_text;
-use super::member::RaftHandle;
+use super::net::PeerNetwork;
 use crate::replica_set::signed_check_request;
 use crate::runtime::Runtime;
 
 pub(super) struct RaftGroupCheck {
-    pub member: RaftHandle,
+    pub net: std::sync::Arc<PeerNetwork>,
     /// The account of brokers.
     pub account: Option<Credentials>,
     pub runtime: Runtime,
@@ -36,7 +36,7 @@ impl ServerCheck for RaftGroupCheck {
     }
 
     fn judge(&self, answer: &Command) -> Result<(), String> {
-        let verdict = judge(&origin_text(&self.member.status()), answer);
+        let verdict = judge(&origin_text(self.net.origin()), answer);
         if !self.has_failed.swap(verdict.is_err(), Ordering::Relaxed)
             && let Err(cause) = &verdict
         {

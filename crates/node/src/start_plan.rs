@@ -1,0 +1,215 @@
+//! Decides how a broker starts. The facts are read first, so that the decision needs no disk and no network.
+
+use std::path::Path;
+
+use skua_config::{BrokerRole, Settings};
+use skua_raft::LostWrites;
+
+use crate::last_run::{RunFacts, Verdict};
+use crate::replication::from_slaves::{MissingLog, SlaveFacts};
+
+/// The role in the configuration file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ConfiguredRole {
+    Master,
+    Slave,
+    RaftMember,
+    Controlled,
+}
+
+impl ConfiguredRole {
+    pub(crate) fn of(settings: &Settings) -> Self {
+        match settings.store.broker_role {
+            _ if settings.store.enable_dleger_commit_log => Self::RaftMember,
+            _ if settings.broker.enable_controller_mode => Self::Controlled,
+            BrokerRole::Slave => Self::Slave,
+            BrokerRole::AsyncMaster | BrokerRole::SyncMaster => Self::Master,
+        }
+    }
+}
+
+/// Everything that steers the start of a broker whose store is open.
+#[derive(Clone, Debug)]
+pub(crate) struct StartFacts {
+    pub role: ConfiguredRole,
+    pub run: RunFacts,
+    pub is_log_empty: bool,
+    /// RocketMQ or Skua 0.2.0 has run on this store after this version.
+    pub was_used_by_other: bool,
+    /// The store has the files of a Raft group, so RocketMQ cannot open it.
+    pub has_raft_state: bool,
+    /// An operator has created `config/useFiles`.
+    pub asks_for_files: bool,
+    /// Only a configured master reads these.
+    pub slaves: SlaveFacts,
+}
+
+/// How a broker gets its first role.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FirstStep {
+    Lead,
+    /// The broker completes its log from its slaves, and leads then.
+    AskSlaves(MissingLog),
+    Follow,
+    AwaitElection,
+    /// Like `AwaitElection`, but the log of this former master becomes the start of a new group's log.
+    FoundGroup,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct StartPlan {
+    /// How the last run has ended.
+    pub last_run: &'static str,
+    pub verdict: Verdict,
+    /// The store has all writes of its last run, also the high watermark, which is never synced.
+    pub has_all_writes: bool,
+    pub tables_from_files: bool,
+    pub first_step: FirstStep,
+    /// The first sends wait for the slaves, which have lost their connections in the crash.
+    pub awaits_slaves: bool,
+}
+
+impl StartPlan {
+    pub(crate) fn of(facts: &StartFacts) -> Self {
+        let StartFacts { role, is_log_empty, was_used_by_other, has_raft_state, .. } = *facts;
+        let (run, judged) = (&facts.run, facts.run.judge());
+        let is_first_start = run.record.is_none() && is_log_empty && !was_used_by_other;
+        let (verdict, last_run) = match judged.verdict {
+            _ if role == ConfiguredRole::Slave => (Verdict::Slave, judged.cause),
+            // A start writes `lastRun` before it serves anybody.
+            _ if is_first_start => (Verdict::Complete, "none"),
+            // The file describes an earlier run than that one.
+            _ if was_used_by_other && judged.lost != LostWrites::None => {
+                (Verdict::MayHaveLost, "a crash of another server")
+            }
+            verdict => (verdict, judged.cause),
+        };
+        let first_step = match role {
+            ConfiguredRole::Master => facts
+                .slaves
+                .missing_log(is_log_empty, verdict)
+                .map_or(FirstStep::Lead, FirstStep::AskSlaves),
+            ConfiguredRole::Slave => FirstStep::Follow,
+            ConfiguredRole::RaftMember if !has_raft_state && !is_log_empty => FirstStep::FoundGroup,
+            ConfiguredRole::RaftMember | ConfiguredRole::Controlled => FirstStep::AwaitElection,
+        };
+        Self {
+            last_run,
+            verdict,
+            has_all_writes: judged.lost == LostWrites::None && !was_used_by_other,
+            tables_from_files: facts.asks_for_files || was_used_by_other && !has_raft_state,
+            first_step,
+            awaits_slaves: run.was_killed && facts.slaves.answered > 0,
+        }
+    }
+
+    pub(crate) fn missing_log(&self) -> Option<MissingLog> {
+        let FirstStep::AskSlaves(missing) = self.first_step else { return None };
+        Some(missing)
+    }
+
+    pub(crate) fn log(&self, root: &Path) {
+        let Self { last_run, verdict, first_step, .. } = *self;
+        let tables = if self.tables_from_files { "files" } else { "log" };
+        tracing::info!(last_run, ?verdict, tables, ?first_step, "start plan");
+        if verdict == Verdict::MayHaveLost {
+            skua_coverage::warn!(
+                last_run,
+                "the commit log may lack messages that consumers have seen"
+            );
+        } else if verdict == Verdict::Copied {
+            skua_coverage::warn!(
+                file = %root.join(skua_store::LAST_RUN_FILE).display(),
+                "the store is a copy. Before you start an older copy, write `restored` into this file, \
+                 because running consumers can skip messages otherwise"
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ConfiguredRole as Role;
+    use super::FirstStep::*;
+    use super::MissingLog::*;
+    use super::Verdict::*;
+    use super::*;
+
+    /// Each word changes the facts of a broker with messages that was stopped in order.
+    fn plan(role: Role, words: &str) -> StartPlan {
+        let has = |word: &str| words.split(' ').any(|it| it == word);
+        let verdict = if has("was-slave") { "slave" } else { "whole" };
+        let flush = if has("sync") { "flushed" } else { "unflushed" };
+        StartPlan::of(&StartFacts {
+            role,
+            run: RunFacts {
+                record: (!has("no-lastRun")).then(|| format!("1 cache 0 {flush} {verdict}")),
+                identity: has("copy").into(),
+                page_cache: Some(if has("boot") { "new" } else { "cache" }.to_owned()),
+                was_killed: has("abort"),
+                has_disk_failed: has("disk-failed"),
+            },
+            is_log_empty: has("empty"),
+            was_used_by_other: has("java"),
+            has_raft_state: has("raft"),
+            asks_for_files: has("useFiles"),
+            slaves: SlaveFacts {
+                is_filling: has("filling"),
+                noted: has("slaves").then_some(1),
+                are_known: (!has("no-namesrv")).then(|| has("hadSlaves")),
+                answered: has("answers").into(),
+                ahead: has("ahead").into(),
+            },
+        })
+    }
+
+    #[test]
+    fn the_facts_decide_the_verdict_and_the_first_step() {
+        let cases = [
+            (Role::Master, "boot", Complete, Lead),
+            (Role::Master, "empty no-lastRun abort", Complete, Lead),
+            (Role::Master, "no-lastRun abort", MayHaveLost, Lead),
+            (Role::Master, "sync abort boot", Complete, Lead),
+            (Role::Master, "sync abort boot java", MayHaveLost, Lead),
+            (Role::Master, "disk-failed", MayHaveLost, Lead),
+            (Role::Master, "abort slaves", Complete, Lead),
+            (Role::Master, "abort boot slaves", MayHaveLost, AskSlaves(End { slaves: 1 })),
+            (Role::Master, "copy slaves", Copied, Lead),
+            (Role::Master, "copy slaves ahead", Copied, AskSlaves(End { slaves: 1 })),
+            (Role::Master, "was-slave abort boot slaves", Slave, Lead),
+            (Role::Master, "filling", Complete, AskSlaves(Everything)),
+            (Role::Master, "empty hadSlaves", Complete, AskSlaves(Everything)),
+            (Role::Master, "empty no-namesrv", Complete, AskSlaves(Unknown)),
+            (Role::Master, "no-namesrv", Complete, Lead),
+            (Role::Slave, "abort boot", Slave, Follow),
+            (Role::Controlled, "abort boot", MayHaveLost, AwaitElection),
+            (Role::RaftMember, "raft abort", Complete, AwaitElection),
+            (Role::RaftMember, "empty", Complete, AwaitElection),
+            (Role::RaftMember, "java", Complete, FoundGroup),
+        ];
+        for (role, words, verdict, step) in cases {
+            let plan = plan(role, words);
+            assert_eq!((plan.verdict, plan.first_step), (verdict, step), "{role:?} {words}");
+        }
+    }
+
+    #[test]
+    fn the_facts_decide_which_saved_state_counts() {
+        let cases = [
+            ("answers", (false, true, false)),
+            ("useFiles", (true, true, false)),
+            ("java", (true, false, false)),
+            ("java raft", (false, false, false)),
+            ("abort answers", (false, true, true)),
+            ("abort boot", (false, false, false)),
+        ];
+        for (words, expected) in cases {
+            let it = plan(Role::Master, words);
+            assert_eq!(
+                (it.tables_from_files, it.has_all_writes, it.awaits_slaves),
+                expected,
+                "{words}"
+            );
+        }
+    }
+}
