@@ -93,7 +93,7 @@ pub use replication::{
     WriteKind,
 };
 pub use request::{
-    GROUP_ORIGIN_FIELD, NOT_ACCEPTED_FIELD, has_replica_at, is_consuming, is_long_poll,
+    EPOCH_FIELD, GROUP_ORIGIN_FIELD, NOT_ACCEPTED_FIELD, has_replica_at, is_consuming, is_long_poll,
 };
 pub use role::{
     Leadership, LeadershipChanged, LogCompleteness, MasterAddresses, PromotionError, Role,

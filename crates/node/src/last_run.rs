@@ -35,13 +35,21 @@ pub(crate) enum Verdict {
     Behind,
     /// The broker has run as the slave of a pair, which never knows whether its master has more.
     Slave,
+    /// The broker was the master of a pair, and has heard of a later one.
+    Replaced,
     /// This disk may have lost records.
     MayHaveLost,
 }
 
 impl Verdict {
-    const ALL: [Self; 5] =
-        [Self::Complete, Self::Copied, Self::Behind, Self::Slave, Self::MayHaveLost];
+    const ALL: [Self; 6] = [
+        Self::Complete,
+        Self::Copied,
+        Self::Behind,
+        Self::Slave,
+        Self::Replaced,
+        Self::MayHaveLost,
+    ];
 
     fn label(self) -> &'static str {
         match self {
@@ -49,6 +57,7 @@ impl Verdict {
             Self::Copied => "copied",
             Self::Behind => "behind",
             Self::Slave => "slave",
+            Self::Replaced => "replaced",
             Self::MayHaveLost => "doubtful",
         }
     }
@@ -139,8 +148,8 @@ impl RunFacts {
         if flush == FLUSHED && !is_copy {
             return Judgement { lost: LostWrites::Unacknowledged, verdict: earlier, cause };
         }
-        // A slave that is promoted by hand must still know that it was a slave.
-        let stays = earlier == Verdict::Slave;
+        // These two also decide the epoch of a master.
+        let stays = matches!(earlier, Verdict::Slave | Verdict::Replaced);
         Judgement { verdict: if stays { earlier } else { Verdict::MayHaveLost }, ..loss(cause) }
     }
 }

@@ -22,9 +22,10 @@ use crate::elector;
 use crate::elector::controller::{self, ControllerElector};
 use crate::elector::raft::{self, RaftAdmin, RaftElector, peers};
 use crate::java_slaves::JavaSlaves;
-use crate::last_run::{LastRun, RunFacts};
+use crate::last_run::{LastRun, RunFacts, Verdict};
 use crate::name_servers::NameServers;
 use crate::outbound::OutboundCalls;
+use crate::pair_epoch::PeerEpochs;
 use crate::peer_auth::PeerAuth;
 use crate::peer_brokers::PeerBrokerClient;
 use crate::readiness::Readiness;
@@ -215,6 +216,14 @@ impl BrokerNode {
             broker.log_tables_of_files(last_run.succession(), runtime.now())?;
             control.close_appends();
         }
+        let epoch = match facts.epochs.next(broker.logged_epoch(), plan.verdict) {
+            _ if facts.role != ConfiguredRole::Master => None,
+            Ok(epoch) => epoch,
+            Err(replaced) => {
+                last_run.set(Verdict::Replaced);
+                return Err(replaced.refusal(root)).inspect_err(close);
+            }
+        };
         let role = RoleChanger::new(
             runtime.clone(),
             broker.clone(),
@@ -229,7 +238,7 @@ impl BrokerNode {
                 slave_hosts::forget(runtime, root);
             }
             let promotion = Promotion {
-                epoch: None,
+                epoch,
                 succession: role.last_run.succession(),
                 slaves_come_ms: plan.awaits_slaves.then_some(SLAVE_CONNECT_TIMEOUT_MS),
             };
@@ -309,7 +318,16 @@ impl BrokerNode {
                 store.clone(),
                 settings.clone(),
                 replicas.clone(),
-                MasterStart { auth, slaves, lacks, serves, java_slaves, epoch_log, replica_set },
+                MasterStart {
+                    auth,
+                    slaves,
+                    lacks,
+                    epoch,
+                    serves,
+                    java_slaves,
+                    epoch_log,
+                    replica_set,
+                },
             )?;
             replication = Some(started);
         }
@@ -396,10 +414,15 @@ impl BrokerNode {
         self.raft.as_ref().map(RaftElector::control)
     }
 
-    /// Returns when the process must restart, because the store must be replaced or truncated.
+    /// Returns when the process must restart, because the store must be replaced or truncated. A replaced
+    /// master also restarts, and that start fails with the reason.
     pub async fn wants_restart(&self) {
         match (&self.replication, &self.raft) {
-            (Some(replication), _) => replication.wants_restart().await,
+            (Some(replication), _) => tokio::select! {
+                biased;
+                () = replication.wants_restart() => {}
+                () = self.role.retired.notified() => {}
+            },
             (None, Some(raft)) => raft.wants_restart().await,
             (None, None) => std::future::pending().await,
         }
@@ -496,6 +519,17 @@ impl OpenedStore {
     async fn read_facts(&self, runtime: &Runtime, settings: &Settings) -> StartFacts {
         let (store, root) = (&self.control, Path::new(&settings.store.store_path_root_dir));
         let role = ConfiguredRole::of(settings);
+        let (mut slaves, mut epochs) = (SlaveFacts::default(), PeerEpochs::default());
+        if let Some(set) = self.replica_set.as_ref().filter(|_| role == ConfiguredRole::Master) {
+            let was_in_pair = slave_hosts::noted(runtime, root).is_some()
+                || self.run.judge().verdict == Verdict::Slave;
+            let ask_epochs = async {
+                let others = if was_in_pair { self.slaves.other_brokers().await } else { None };
+                PeerEpochs::ask(&self.client, set, &others.unwrap_or_default()).await
+            };
+            (slaves, epochs) =
+                tokio::join!(biased; self.slaves.read_facts(store, root), ask_epochs);
+        }
         StartFacts {
             role,
             run: self.run.clone(),
@@ -503,10 +537,8 @@ impl OpenedStore {
             was_used_by_other: store.was_used_by_other(),
             has_raft_state: self.has_raft_state,
             asks_for_files: runtime.disk().exists(&use_files_marker(root)),
-            slaves: match role {
-                ConfiguredRole::Master => self.slaves.read_facts(store, root).await,
-                _ => SlaveFacts::default(),
-            },
+            slaves,
+            epochs,
         }
     }
 }

@@ -502,7 +502,7 @@ async fn tell_one(
     parts: &RegistrarDependencies,
 ) -> anyhow::Result<()> {
     let RegistrarDependencies { runtime, broker, client, role, .. } = parts;
-    let Some(Registration { header, body, .. }) = job.registration.as_deref() else {
+    let Some(Registration { header, body, version }) = job.registration.as_deref() else {
         return Ok(());
     };
     let request = Command::request(header).with_body(body.clone());
@@ -520,6 +520,11 @@ async fn tell_one(
         if found.master_addr.as_ref() != Some(&header.broker_addr) {
             role.master_found(found.ha_server_addr.as_deref(), found.master_addr.as_deref());
         }
+    }
+    if header.broker_id == 0
+        && let Ok(RegisterBrokerResponse { master_addr: Some(holder), .. }) = answer.header()
+    {
+        crate::pair_epoch::check_holder(role, client, &holder, version.state_version).await;
     }
     broker.registered(&answer.body, runtime.now());
     Ok(())

@@ -105,6 +105,18 @@ impl ReplicaSet {
         Ok(())
     }
 
+    /// The epoch in the log of the broker at `addr`. `None` if it names none, or is of another replica set.
+    pub(crate) async fn epoch_at(
+        &self,
+        client: &RpcClient,
+        addr: &str,
+        limit_ms: u64,
+    ) -> Result<Option<i64>, CallError> {
+        let answer = client.call(addr, question(), limit_ms).await?;
+        let epoch = answer.fields.get(skua_broker::EPOCH_FIELD).and_then(|it| it.parse().ok());
+        Ok(epoch.filter(|_| self.id().is_some() && id_in(&answer) == self.id()))
+    }
+
     /// The check for connections to the other brokers of this replica set. `None` if they would
     /// refuse the question.
     pub(crate) fn check(

@@ -37,8 +37,8 @@ pub(crate) const BROKER_STOPPING_ERROR: &str = "the broker is stopping";
 /// How a broker becomes master.
 #[derive(Clone, Copy)]
 pub(crate) struct Promotion {
-    /// The Raft term or the controller's epoch; 0 if an operator decides. `None` for a master that goes
-    /// on after its own restart, with the log as recovery has left it.
+    /// The Raft term, or the epoch of a controller or a pair. A master that goes on after its own restart
+    /// has 0 if it has asked its slaves, and `None` if its log is as recovery has left it.
     pub epoch: Option<i64>,
     pub succession: LogCompleteness,
     /// For this many milliseconds, sends wait for slaves that are about to connect.
@@ -98,6 +98,8 @@ pub(crate) struct RoleChanger {
     has_been_ready: AtomicBool,
     /// When this broker was last demoted or has handed its role over.
     led_until: Mutex<Option<Instant>>,
+    /// Notified when this master of a pair must stop.
+    pub retired: tokio::sync::Notify,
     /// Held during the steps that an election must not come between.
     step: Mutex<()>,
 }
@@ -127,6 +129,7 @@ impl RoleChanger {
             is_elected: ReplicaSetOptions::of(settings).has_elections,
             handed_over_at: AtomicU64::new(u64::MAX),
             is_following: Default::default(),
+            retired: Default::default(),
             step: Mutex::default(),
         })
     }
@@ -229,6 +232,24 @@ impl RoleChanger {
         self.stop_following().await;
         self.set_master(None, MasterAddresses::default());
         self.wait_until(CONFIRM_TIMEOUT, || self.broker.is_idle()).await;
+    }
+
+    /// The replica set, if an operator chooses its master.
+    pub(crate) fn pair(&self) -> Option<&ReplicaSet> {
+        self.replica_set.as_deref().filter(|_| !self.is_elected)
+    }
+
+    pub(crate) fn has_had_slaves(&self) -> bool {
+        let root = &self.broker.current_settings().store.store_path_root_dir;
+        crate::replication::slave_hosts::noted(&self.runtime, root.as_ref()).is_some()
+    }
+
+    /// Ends the role of a replaced master, also for its next starts.
+    pub(crate) async fn retire(&self) {
+        self.demote(skua_protocol::names::MASTER_ID).await;
+        let last_run = self.last_run.clone();
+        let _ = self.runtime.spawn_blocking(move |_| last_run.set(Verdict::Replaced)).await;
+        self.retired.notify_one();
     }
 
     /// Makes the broker a slave with this id.

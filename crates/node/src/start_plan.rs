@@ -6,6 +6,7 @@ use skua_config::{BrokerRole, Settings};
 use skua_raft::LostWrites;
 
 use crate::last_run::{RunFacts, Verdict};
+use crate::pair_epoch::PeerEpochs;
 use crate::replication::from_slaves::{MissingLog, SlaveFacts};
 
 /// The role in the configuration file.
@@ -42,6 +43,7 @@ pub(crate) struct StartFacts {
     pub asks_for_files: bool,
     /// Only a configured master reads these.
     pub slaves: SlaveFacts,
+    pub epochs: PeerEpochs,
 }
 
 /// How a broker gets its first role.
@@ -153,6 +155,7 @@ mod tests {
             was_used_by_other: has("java"),
             has_raft_state: has("raft"),
             asks_for_files: has("useFiles"),
+            epochs: PeerEpochs::default(),
             slaves: SlaveFacts {
                 is_filling: has("filling"),
                 noted: has("slaves").then_some(1),

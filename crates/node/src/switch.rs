@@ -330,7 +330,8 @@ impl PairSwitchSteps<'_> {
         id: i64,
     ) -> Result<BoxFuture<()>, String> {
         let promotion = Promotion {
-            epoch: Some(0),
+            // The log gets the epoch after its last one, if that is later.
+            epoch: Some(self.role.broker.leadership().epoch.saturating_add(1)),
             succession: LogCompleteness::Clean,
             slaves_come_ms: Some(SLAVE_CONNECT_TIMEOUT_MS),
         };

@@ -368,6 +368,12 @@ impl Machine {
                 self.crash(crash);
                 self.start_after(off_ms);
             }
+            // A service manager tries again. If the refusal is wrong, the cluster does not recover.
+            ExitReason::CannotStart(why) if why.contains("this master was replaced") => {
+                self.end(CrashKind::Process, ShutdownKind::Killed);
+                self.refusal.replace(Some(why));
+                self.start_after(self.site.world.paced(5000));
+            }
             ExitReason::CannotStart(why) if !has_bad_disk && !self.damage.borrow().is_empty() => {
                 self.end(CrashKind::Process, ShutdownKind::Killed);
                 self.note(EventKind::Note(format!("{} refuses to start: {why}", self.name)));

@@ -39,6 +39,11 @@ impl Broker {
         self.role.leadership()
     }
 
+    /// The epoch of the last master in the log. Name servers know it as the state version of the topics.
+    pub fn logged_epoch(&self) -> i64 {
+        self.tables.topics.version().state_version
+    }
+
     /// Ends when the [`Leadership`] has changed.
     pub fn role_changed(&self) -> LeadershipChanged {
         self.role.changed()
@@ -151,7 +156,7 @@ impl Broker {
 
     /// Makes this broker the master. Delayed messages, timers, transactions and pops go on from the
     /// state in the log. `epoch` is the lowest state version of the
-    /// topics, so that name servers ignore older masters. Reads the disk.
+    /// topics, so that name servers ignore older masters. With 0, the version stays. Reads the disk.
     ///
     /// The registration at the name servers begins before this returns. The future ends when it is
     /// done. Without an `epoch`, a master goes on after its own restart, and registers later.
@@ -218,7 +223,7 @@ impl Broker {
             if let Some(epoch) = epoch {
                 self.tables.locks.lead(self.runtime.monotonic(now));
                 // A Java broker that is elected next registers with its epoch, which must be greater.
-                let next = self.tables.topics.version().state_version.saturating_add(1);
+                let next = self.logged_epoch().saturating_add((epoch > 0).into());
                 let state = if self.replica_set.may_elect_java { epoch } else { next.max(epoch) };
                 self.tables.topics.begin_state(state, !metadata_log.is_blank(), now)?;
             } else {

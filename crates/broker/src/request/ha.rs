@@ -85,13 +85,17 @@ const LAG_BYTES_MAX: u64 = 256 << 20;
 /// A field of request 907 and of its answer, with which a broker asks another one for its replica set
 /// id, or for the origin of its Raft group. The answer of a broker without either has the value `none`.
 pub const GROUP_ORIGIN_FIELD: &str = "groupOrigin";
+/// A further field of that answer, with the [epoch in the log](Broker::logged_epoch).
+pub const EPOCH_FIELD: &str = "loggedEpoch";
 
 pub(crate) fn status(call: &RequestContext<'_>, request: Command) -> ServiceOutcome {
     let RequestContext { broker, now, .. } = *call;
     let is_asked = request.fields.get(GROUP_ORIGIN_FIELD).is_some();
+    let epoch = broker.logged_epoch();
     let with_origin = move |mut answer: Command, origin: Option<String>| {
         if is_asked {
             answer.fields.push(GROUP_ORIGIN_FIELD, origin.unwrap_or_else(|| "none".to_owned()));
+            answer.fields.push(EPOCH_FIELD, epoch.to_string());
         }
         answer
     };

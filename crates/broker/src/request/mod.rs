@@ -69,7 +69,7 @@ use context::{RequestContext, reply};
 use handler_spec::{HandlerSpec, Promise, QueueOperation, RateLimitClass, ServedBy};
 
 pub use forward::{NOT_ACCEPTED_FIELD, has_replica_at};
-pub use ha::GROUP_ORIGIN_FIELD;
+pub use ha::{EPOCH_FIELD, GROUP_ORIGIN_FIELD};
 #[cfg(test)]
 pub(crate) use pop::tests as pop_tests;
 pub use table::{is_consuming, is_long_poll};

@@ -152,6 +152,8 @@ fn take(
         }
         Ok(RegisterResult::Outdated { holder }) => {
             skua_coverage::warn!(broker = %name, id, %addr, other = %holder, "registration ignored: two connected brokers have the same name and id, and the other one has a newer state version");
+            // A replaced master of Skua stops when it reads this. A master of RocketMQ does not use it.
+            header.master_addr = (id == 0).then(|| holder.into());
         }
         Err(RegisterError::Full(full)) => return Err(full.into()),
         Err(error) => {

@@ -211,6 +211,7 @@ pub(super) async fn run(
     shared: Arc<ReplicationState>,
     slaves: SlaveDiscovery,
     lacks: MissingLog,
+    epoch: Option<i64>,
     serves: Arc<watch::Sender<bool>>,
 ) {
     let runtime = &shared.runtime;
@@ -229,7 +230,7 @@ pub(super) async fn run(
     };
     completion.take_all().await;
     let promotion = Promotion {
-        epoch: Some(0),
+        epoch: epoch.or(Some(0)),
         succession: shared.role.last_run.succession(),
         // The slaves that were asked will follow in a moment.
         slaves_come_ms: (!completion.asked.is_empty()).then_some(SLAVE_CONNECT_TIMEOUT_MS),

@@ -115,6 +115,8 @@ pub(crate) struct MasterStart {
     pub auth: PeerAuth,
     pub slaves: SlaveDiscovery,
     pub lacks: Option<MissingLog>,
+    /// The epoch that a promotion by hand begins.
+    pub epoch: Option<i64>,
     /// Set to true when the broker serves in its role.
     pub serves: Arc<watch::Sender<bool>>,
     pub java_slaves: Arc<JavaSlaves>,
@@ -182,8 +184,13 @@ impl Replication {
         ];
         match start.lacks {
             Some(lacks) => {
-                let completion =
-                    from_slaves::run(shared.clone(), start.slaves, lacks, start.serves);
+                let completion = from_slaves::run(
+                    shared.clone(),
+                    start.slaves,
+                    lacks,
+                    start.epoch,
+                    start.serves,
+                );
                 tasks.push(runtime.spawn(completion));
             }
             None if shared.epoch_log.is_some() => {}

@@ -61,7 +61,7 @@ impl SlaveHosts {
 }
 
 /// The number of slaves in the file; `None` if this broker never had one.
-pub(super) fn noted(runtime: &Runtime, root: &Path) -> Option<usize> {
+pub(crate) fn noted(runtime: &Runtime, root: &Path) -> Option<usize> {
     let hosts = block_in_place(|| runtime.disk().read_whole(&root.join(SLAVES_FILE))).ok()??;
     Some(hosts.split(|byte| *byte == b'\n').filter(|host| !host.is_empty()).count())
 }

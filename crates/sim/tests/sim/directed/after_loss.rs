@@ -248,6 +248,45 @@ fn a_handover_does_not_begin_the_pause_again() {
 }
 
 #[test]
+fn a_replaced_master_serves_again_only_as_its_error_says() {
+    for (keeps_running, is_cut) in [(false, false), (false, true), (true, false)] {
+        scenario(|sim| {
+            let [old, new] = sim.pair("ASYNC_MASTER", "");
+            send(&old, "old", 3);
+            old.wait_followed();
+            new.stop();
+            // Restarts must not give the old master the later epoch.
+            for _ in 0..3 {
+                old.cut_power();
+                old.start();
+                old.wait_send(TOPIC);
+            }
+            if !keeps_running {
+                old.cut_power();
+            }
+            if is_cut {
+                sim.cut(&old, &new);
+            }
+            new.set("brokerRole=ASYNC_MASTER brokerId=0");
+            new.start();
+            old.launch();
+            assert!(old.refusal().contains("this master was replaced"));
+            assert_eq!(new.send(TOPIC), Success);
+            new.stop();
+            assert!(old.refusal().contains("echo restored > /store/lastRun"));
+            if is_cut {
+                old.write("/store/lastRun", "restored\n");
+                old.wait_send(TOPIC);
+            } else {
+                new.start();
+                old.set("brokerRole=SLAVE brokerId=1");
+                new.wait_followed();
+            }
+        });
+    }
+}
+
+#[test]
 fn a_handover_pauses_nobody() {
     scenario(|sim| {
         let [master, slave] = sim.pair("ASYNC_MASTER", "");
