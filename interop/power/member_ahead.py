@@ -1,4 +1,4 @@
-"""Two members of a group lose acknowledged messages in a power cut and go on without the third,
+"""Two members of a group lose acknowledged messages in a power cut. An operator gives up the third,
 which still has them. The third must join again, keep these messages in a folder, and forget the
 offsets that belong to them. Only ASYNC_FLUSH can lose them."""
 
@@ -22,6 +22,11 @@ cut_power(*others)
 until(lambda: group.master() is None, 5)
 old.kill()
 start(*others)
+member, target = f"n{group.brokers.index(old)}", ("-n", f"127.0.0.1:{PORT}", "-b", "broker-a")
+status = lambda: run(SKUA, "raft", "status", *target, check=False).stdout
+verdict.say(until(lambda: f"until {member} answers" in status(), 20), "the others wait for it")
+until(lambda: all(str(it.port).encode() in Client(PORT).call(106).body for it in others), 20)
+run(SKUA, "raft", "give-up", *target, member, "--accept-loss")
 
 client = group.client()
 client.make_topic("T")

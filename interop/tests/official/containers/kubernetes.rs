@@ -425,6 +425,71 @@ mod long {
 
     type Step<'a> = &'a dyn Fn(&mut Release);
 
+    /// The volume is a block device, which the kubelet mounts for each pod, like the disk of a cloud.
+    #[test]
+    #[ignore = "takes minutes; `./test containers_soak` runs it"]
+    fn each_end_of_a_pod_has_its_verdict() {
+        let device = lab::run(
+            r#"truncate -s 4G /run/own.img && device=$(losetup -f --show /run/own.img)
+               mkfs.ext4 -q $device && echo $device
+               echo "{ apiVersion: v1, kind: PersistentVolume, metadata: { name: own }, spec: {
+                 storageClassName: own, capacity: { storage: 100Gi }, accessModes: [ReadWriteOnce],
+                 nodeAffinity: $(kubectl get pv volume-1 -o jsonpath={.spec.nodeAffinity}),
+                 local: { path: $device } } }" | sed '1i ---' | kubectl create -f - >&2"#,
+        );
+        let values = json!({ "mode": "single", "broker": { "storage": { "className": "own" } } });
+        let release = Release::new("ends", Pace::Short).install(values);
+        let shell = format!(
+            r#"scale() {{ kubectl -n ends scale {BROKERS} --replicas $1; }}
+               unmounted() {{ timeout 120 sh -c 'while [ -e /sys/fs/ext4/$0 ]; do sleep 0.2; done' $(basename {device}); }}
+               # The kubelet kills a frozen process after its grace period.
+               killed() {{ scale 0; kubectl -n ends delete pod skua-broker-a-0 --grace-period 1; unmounted; }}
+               id=$(kubectl -n ends get pod skua-broker-a-0 -o jsonpath='{{.status.containerStatuses[0].containerID}}')
+               pid=$(ctr -n k8s.io tasks ls | awk -v id=${{id#*//}} '$1 == id {{ print $2 }}')
+               cgroup=/sys/fs/cgroup/memory$(grep :memory: /proc/$pid/cgroup | cut -d: -f3)
+               folder=$(findmnt -nfo TARGET {device})"#
+        );
+        let oom = "sh -c 'echo $$ >$0/cgroup.procs; echo 1000 >/proc/$1/oom_score_adj; exec tail /dev/zero' $cgroup $pid || true";
+        let copy = format!(
+            "scale 0; unmounted; mount {device} /mnt; mv /mnt/store /mnt/old; cp -a /mnt/old /mnt/store; umount /mnt"
+        );
+        let failure = "kill -STOP $pid; xfs_io -xc shutdown $folder; killed";
+        let rows = [
+            ("kill -9, container restart", "Complete", "kill -9 $pid"),
+            ("stop, pod on a new mount", "Complete", "scale 0; unmounted"),
+            ("OOM kill", "Complete", oom),
+            ("kill -9, pod on a new mount", "MayHaveLost", "kill -STOP $pid; killed"),
+            ("volume failure", "MayHaveLost", failure),
+            ("stop, copied store", "Copied", &copy),
+        ];
+        let plan = || lab::try_run("kubectl -n ends logs skua-broker-a-0 | grep 'start plan'").ok();
+        for (nth, (name, verdict, steps)) in rows.into_iter().enumerate() {
+            let before = plan();
+            lab::run(&format!("{shell}\n{steps}\nscale 1"));
+            let began = Instant::now();
+            let line =
+                wait_until("a start", LIMIT, || plan().filter(|it| Some(it) != before.as_ref()));
+            assert!(line.contains(verdict), "{name}: {line}");
+            let (started, body) = (began.elapsed(), format!("body-{nth}"));
+            wait_until("a send", LIMIT, || {
+                lab::try_run(&format!(
+                    "echo {body} | kubectl -n ends exec -i skua-namesrv-0 -- skua produce plain"
+                ))
+                .ok()
+            });
+            let sent = began.elapsed();
+            wait_until("the message", LIMIT, || {
+                release.skua("consume plain").ok().filter(|it| it.contains(&body))
+            });
+            println!(
+                "{name}: {verdict}, start {started:.1?}, send {sent:.1?}, delivery {:.1?}",
+                began.elapsed()
+            );
+        }
+        // The device goes away when its last mount has ended.
+        lab::run(&format!("losetup -d {device}"));
+    }
+
     #[test]
     #[ignore = "takes minutes; `./test containers_soak` runs it"]
     fn each_mode_installs_with_default_values() {
