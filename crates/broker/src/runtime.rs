@@ -93,8 +93,8 @@ pub trait BrokerRuntime: Send + Sync + 'static {
     ) -> BoxFuture<Result<Command, RpcError>> {
         self.call(addr, request, timeout_ms)
     }
-    /// The id of this broker's replica set; `None` before it has one, and in a Raft group.
-    fn replica_set_id(&self) -> Option<skua_protocol::ReplicaSetId> {
+    /// The id of this broker's replica set, or the origin of its Raft group; `None` before it has one.
+    fn origin(&self) -> Option<String> {
         None
     }
     /// Does what `asked` says to the Raft group. Then returns the state of the group as JSON.

@@ -12,7 +12,7 @@ use skua_ha::{ReplicaProgress, ReplicaStatus, Replicas};
 use skua_protocol::body::{Epoch, RouteData};
 use skua_protocol::request::{HandOver, HandOverResponse, RaftControl, TakeOver, TakeOverResponse};
 use skua_protocol::service::BoxFuture;
-use skua_protocol::{Command, Millis, PhysicalOffset, ReplicaSetId, ResponseCode};
+use skua_protocol::{Command, Millis, PhysicalOffset, ResponseCode};
 use skua_remoting::CallError;
 use tokio::sync::Semaphore;
 
@@ -181,8 +181,11 @@ impl BrokerRuntime for OutboundCalls {
         call(&self.client, addr, request, timeout_ms)
     }
 
-    fn replica_set_id(&self) -> Option<ReplicaSetId> {
-        self.replica_set.as_ref()?.id()
+    fn origin(&self) -> Option<String> {
+        match &self.group {
+            Some(group) => Some(group.origin()),
+            None => Some(self.replica_set.as_ref()?.id()?.to_string()),
+        }
     }
 
     fn call_broker(

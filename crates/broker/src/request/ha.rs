@@ -90,19 +90,15 @@ pub const EPOCH_FIELD: &str = "loggedEpoch";
 
 pub(crate) fn status(call: &RequestContext<'_>, request: Command) -> ServiceOutcome {
     let RequestContext { broker, now, .. } = *call;
-    let is_asked = request.fields.get(GROUP_ORIGIN_FIELD).is_some();
-    let epoch = broker.logged_epoch();
-    let with_origin = move |mut answer: Command, origin: Option<String>| {
-        if is_asked {
-            answer.fields.push(GROUP_ORIGIN_FIELD, origin.unwrap_or_else(|| "none".to_owned()));
-            answer.fields.push(EPOCH_FIELD, epoch.to_string());
-        }
+    if request.fields.get(GROUP_ORIGIN_FIELD).is_some() {
+        let mut answer = Command::success();
         answer
-    };
-    let Some(done) = broker.runtime.group_status() else {
-        let id = broker.runtime.replica_set_id().map(|id| id.to_string());
-        return reply(status_of_pair(broker).map(|answer| with_origin(answer, id)));
-    };
+            .fields
+            .push(GROUP_ORIGIN_FIELD, broker.runtime.origin().unwrap_or_else(|| "none".to_owned()));
+        answer.fields.push(EPOCH_FIELD, broker.logged_epoch().to_string());
+        return ServiceOutcome::Reply(answer);
+    }
+    let Some(done) = broker.runtime.group_status() else { return reply(status_of_pair(broker)) };
     let broker = broker.clone();
     ServiceOutcome::Later(Box::pin(async move {
         let seen = done.await.and_then(|body| {
@@ -111,7 +107,7 @@ pub(crate) fn status(call: &RequestContext<'_>, request: Command) -> ServiceOutc
         match seen {
             Ok(seen) => {
                 let body = json::to_vec(&status_of_group(&broker, &seen, now));
-                with_origin(Command::success().with_body(body), seen.origin)
+                Command::success().with_body(body)
             }
             Err(cause) => RequestError::Raft(cause).answer(),
         }

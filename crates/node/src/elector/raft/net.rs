@@ -151,8 +151,8 @@ impl PeerNetwork {
         lock(&self.clients).get(&of).cloned()
     }
 
-    pub(super) fn origin(&self) -> u64 {
-        *lock(&self.origin)
+    pub(crate) fn origin(&self) -> String {
+        super::control::origin_text(*lock(&self.origin))
     }
 
     fn own_address(&self) -> &str {

@@ -10,7 +10,6 @@ use skua_broker::GROUP_ORIGIN_FIELD;
 use skua_protocol::{Command, ResponseCode};
 use skua_remoting::ServerCheck;
 
-use super::control::origin_text;
 use super::net::PeerNetwork;
 use crate::replica_set::signed_check_request;
 use crate::runtime::Runtime;
@@ -36,7 +35,7 @@ impl ServerCheck for RaftGroupCheck {
     }
 
     fn judge(&self, answer: &Command) -> Result<(), String> {
-        let verdict = judge(&origin_text(self.net.origin()), answer);
+        let verdict = judge(&self.net.origin(), answer);
         if !self.has_failed.swap(verdict.is_err(), Ordering::Relaxed)
             && let Err(cause) = &verdict
         {

@@ -850,6 +850,8 @@ fn two_masters_destroy_nothing_and_are_reported() {
         old.send_many(TOPIC, 5, 10);
         move_out(sim, &old, &[&new]);
         old.wait_followed();
+        // The old master would stop if it heard of the new one.
+        sim.cut(&old, &sim.first_name_server());
         promote_by_hand(&new);
         for _ in 0..3 {
             old.send_many(TOPIC, 1, 20);
@@ -871,6 +873,7 @@ fn two_masters_destroy_nothing_and_are_reported() {
         let expected = [&old, &new].map(|master| master.bodies(TOPIC));
         assert_eq!(expected.each_ref().map(Vec::len), [8, 11]);
         [&old, &new].into_iter().for_each(Server::stop);
+        sim.heal_network();
         assert_eq!(old.verify_backup(), (2, vec![]));
         let refusal = old.restore_backup(None).expect_err("two logs");
         assert!(refusal.contains("--generation"), "{refusal}");
@@ -878,7 +881,9 @@ fn two_masters_destroy_nothing_and_are_reported() {
         old.restore_generation(Some(1), None).expect("restored");
         let restored = [&new, &old].map(|broker| {
             broker.start();
-            broker.bodies(TOPIC)
+            let bodies = broker.bodies(TOPIC);
+            broker.stop();
+            bodies
         });
         assert_eq!(BTreeSet::from(restored), BTreeSet::from(expected));
     });
@@ -890,6 +895,7 @@ fn a_restart_ends_the_report_of_another_master_that_has_stopped() {
         let [old, new] = sim.pair("ASYNC_MASTER", &keys(""));
         move_out(sim, &old, &[&new]);
         old.wait_followed();
+        sim.cut(&old, &sim.first_name_server());
         promote_by_hand(&new);
         sim.until("a report", || {
             new.send_many(TOPIC, 2, 30);
