@@ -538,15 +538,18 @@ fn ask_again(broker: &Broker, pull: &PullRequest, cause: QueueUnavailable, now: 
     if pull.suspend_ms.is_none() && cause != QueueUnavailable::Changed {
         return RequestError::from(cause).answer();
     }
-    let end = end_of(broker, &pull.topic.config.topic_name, pull.queue.0 as i32);
-    // The end of a stale queue may be that of a deleted topic.
-    let end = end.ok().filter(|_| cause != QueueUnavailable::Stale);
+    let end = match cause {
+        // The end of a stale queue may be that of a deleted topic.
+        QueueUnavailable::Stale => Ok(pull.from),
+        _ => end_of(broker, &pull.topic.config.topic_name, pull.queue.0 as i32),
+    };
+    let Ok(end) = end else { return RequestError::from(QueueUnavailable::Unreadable).answer() };
     let again = PullResult {
         code: ResponseCode::PullRetryImmediately,
         status: ReadStatus::NoMatchedMessage.name(),
         next_offset: pull.from,
         min_offset: 0,
-        max_offset: end.unwrap_or(0).max(pull.from),
+        max_offset: end.max(pull.from),
         count: 0,
         bytes: 0,
         is_far_behind: false,

@@ -109,6 +109,10 @@ fn a_failed_read_is_not_the_end_of_a_queue() {
         broker.send_many("filler", 14, 30_000);
         broker.stop();
         broker.start();
+        broker.fail_reads("/store/commitlog", 1000);
+        assert_eq!(broker.max_offset(TOPIC), None, "the queue cannot be loaded");
+        sim.sleep(1100);
+        assert_eq!(broker.max_offset(TOPIC), Some(3));
         broker.fail_reads("/store/commitlog", 5000);
         assert_not_absent(&broker, 0, 3);
         let lines = broker.logged("");
