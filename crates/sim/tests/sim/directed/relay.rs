@@ -1,7 +1,7 @@
 //! A producer with an old route is connected only to the former master.
 
 use skua_protocol::RequestCode as Code;
-use skua_sim::scenario::{Scenario, Server, message, scenario};
+use skua_sim::scenario::{Scenario, Server, message, request, scenario};
 
 use super::TOPIC;
 
@@ -50,6 +50,7 @@ fn replies_and_checks_pass_the_former_master_in_controller_mode() {
         let set = sim.controlled(2, KEYS);
         let old = set.wait_in_sync(2);
         let new = set.brokers.iter().find(|it| **it != old).expect("a slave");
-        reaches_producer(sim, &old, new, || drop(old.switch_to(new)));
+        let fields = format!("brokerId=2 slaveAddress={} timeoutMillis=5000", new.addr());
+        reaches_producer(sim, &old, new, || drop(old.must(request(Code::HandOver, &fields))));
     });
 }
