@@ -184,8 +184,12 @@ async fn consume_all(cluster: Rc<Cluster>, broker: Rc<Machine>) -> anyhow::Resul
                 let asked = pull(topic, queue, records.len());
                 let answer = cluster.tools.link.call_at(broker.addr(), asked, 30_000).await;
                 // A connection or a call to the object store may still be broken by the last fault.
-                let repeated =
-                    [ResponseCode::SystemError as i32, ResponseCode::ServiceNotAvailable as i32];
+                let repeated = [
+                    ResponseCode::SystemError,
+                    ResponseCode::ServiceNotAvailable,
+                    ResponseCode::PullRetryImmediately,
+                ]
+                .map(|code| code as i32);
                 let Some(answer) = answer.ok().filter(|it| !repeated.contains(&it.code)) else {
                     cluster.world().sleep(1000).await;
                     continue;

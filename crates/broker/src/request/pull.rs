@@ -529,13 +529,17 @@ fn park(
 
 /// How long a pull waits before its consumer asks again for held messages.
 const HELD_RETRY_DELAY_MS: i64 = 500;
+/// The same for a pull without long polling, so that its consumer does not spin during a pause.
+const SHORT_PULL_DELAY_MS: i64 = 100;
 /// The same while a replica applies a record of tables.
 const METADATA_APPLY_RETRY_DELAY_MS: i64 = 10;
 
 /// The answer to a pull that cannot be served yet. Clients repeat a pull at once after
-/// `PULL_RETRY_IMMEDIATELY`. So a pull that may not wait gets an error, if the cause can last.
+/// `PULL_RETRY_IMMEDIATELY`. So a pull that may not wait gets an error, unless the cause ends by itself.
 fn ask_again(broker: &Broker, pull: &PullRequest, cause: QueueUnavailable, now: Millis) -> Command {
-    if pull.suspend_ms.is_none() && cause != QueueUnavailable::Changed {
+    let ends_by_itself =
+        matches!(cause, QueueUnavailable::Changed | QueueUnavailable::Held(HoldReason::Pause));
+    if pull.suspend_ms.is_none() && !ends_by_itself {
         return RequestError::from(cause).answer();
     }
     let end = match cause {
@@ -565,7 +569,11 @@ fn unavailable(
     now: Millis,
 ) -> ServiceOutcome {
     let answer = ask_again(broker, pull, cause, now);
-    let Some(suspend_ms) = pull.suspend_ms else { return ServiceOutcome::Reply(answer) };
+    let brake_ms =
+        (cause == QueueUnavailable::Held(HoldReason::Pause)).then_some(SHORT_PULL_DELAY_MS);
+    let Some(suspend_ms) = pull.suspend_ms.or(brake_ms) else {
+        return ServiceOutcome::Reply(answer);
+    };
     let delay_ms = match cause {
         QueueUnavailable::Held(_) => HELD_RETRY_DELAY_MS,
         QueueUnavailable::Unreadable | QueueUnavailable::Stale => READ_RETRY_DELAY_MS,

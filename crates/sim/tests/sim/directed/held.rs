@@ -17,7 +17,11 @@ fn ask(broker: &Server, code: Code, more: &str) -> skua_protocol::Command {
 /// The queue ends at `end`, and its messages from `first` on cannot be pulled.
 #[track_caller]
 fn assert_not_absent(broker: &Server, first: usize, end: usize) {
-    assert_eq!(broker.code(pull(TOPIC, 0, first)), ServiceNotAvailable);
+    let is_paused = broker.inside().broker.is_paused();
+    assert_eq!(
+        broker.code(pull(TOPIC, 0, first)),
+        if is_paused { PullRetryImmediately } else { ServiceNotAvailable }
+    );
     let mut long_poll = pull(TOPIC, 0, first);
     long_poll.fields.set("sysFlag", "6");
     long_poll.fields.set("suspendTimeoutMillis", "300");
