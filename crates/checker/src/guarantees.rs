@@ -46,7 +46,8 @@ pub(crate) enum Failure {
     WrongClock,
     /// Damage to a file with delivery times. These files have no checksums.
     DamagedTimes,
-    /// Without this file, a broker cannot know which failure it has had.
+    /// Without this file, a broker cannot know which failure it has had. A master that finds its log
+    /// shorter than that of its slave cannot know either.
     DamagedLastRun,
     /// A broker loses its page cache, and the mode can use another copy.
     PowerOfOne,
@@ -104,7 +105,7 @@ const EVERY_MODE: &[Guarantee] = {
         (Handover, "handover or change of members", Loss::None, Pause::No, &[Due]),
         (WrongClock, "a broker's clock is wrong", Loss::None, Pause::No, &[Due, Invisible]),
         (DamagedTimes, "[damage](../help/damaged-log.md) to a file with delivery times", Loss::Waiting, Pause::No, &[Due]),
-        (DamagedLastRun, "damage to the file `lastRun`", Loss::None, Pause::Yes, &[]),
+        (DamagedLastRun, "damage to the file `lastRun`, or in a pair to the end of the log", Loss::None, Pause::Yes, &[]),
     ]
 };
 
