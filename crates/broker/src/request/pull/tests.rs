@@ -115,16 +115,17 @@ fn a_slave_waits_for_what_a_consumer_has_seen_elsewhere() {
     let test = with_topic();
     test.broker.forward_to_master();
     test.broker.follow(2, test.now);
-    let holds = |from| {
+    let holds = |from, expected| {
         let answer = test.request(&pull_with("*", from));
-        assert_eq!(code(&answer), ResponseCode::PullNotFound);
+        assert_eq!(code(&answer), expected);
         assert_eq!(header(&answer).next_begin_offset, from);
     };
-    holds(7);
+    holds(7, ResponseCode::PullNotFound);
     drop(test.broker.lead(1, crate::LogCompleteness::Clean, test.now).expect("it has all"));
     test.send("T", 0, "", "x");
     test.broker.follow(2, test.now);
-    holds(7);
+    // The message comes after a record of tables that this slave has not applied yet.
+    holds(7, ResponseCode::PullRetryImmediately);
     let answer = test.request(&pull_with("*", -5));
     assert_eq!(code(&answer), ResponseCode::PullOffsetMoved);
 }
