@@ -23,6 +23,7 @@ def copy_of(broker):
     broker.stop()
     copy = broker.home / "copy"
     run("cp", "-a", "--sparse=always", broker.store, copy)
+    (copy / "lastRun").write_text("restored\n")
     broker.start()
     return copy
 

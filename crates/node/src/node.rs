@@ -25,7 +25,7 @@ use crate::java_slaves::JavaSlaves;
 use crate::last_run::{LastRun, RunFacts, Verdict};
 use crate::name_servers::NameServers;
 use crate::outbound::OutboundCalls;
-use crate::pair_epoch::PeerEpochs;
+use crate::pair_epoch::{OtherMaster, PeerEpochs};
 use crate::peer_auth::PeerAuth;
 use crate::peer_brokers::PeerBrokerClient;
 use crate::readiness::Readiness;
@@ -219,9 +219,11 @@ impl BrokerNode {
         let epoch = match facts.epochs.next(broker.logged_epoch(), plan.verdict) {
             _ if facts.role != ConfiguredRole::Master => None,
             Ok(epoch) => epoch,
-            Err(replaced) => {
-                last_run.set(Verdict::Replaced);
-                return Err(replaced.refusal(root)).inspect_err(close);
+            Err(other) => {
+                if other == OtherMaster::IsLater {
+                    last_run.set(Verdict::Replaced);
+                }
+                return Err(other.refusal(root)).inspect_err(close);
             }
         };
         let role = RoleChanger::new(

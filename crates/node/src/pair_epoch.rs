@@ -18,11 +18,11 @@ use crate::runtime::RpcClient;
 /// The time limit of one answer.
 const RPC_TIMEOUT_MS: u64 = 1_000;
 
-/// The latest epochs of the other brokers of this replica set that answer; 0 if there is none.
+/// The latest epochs of the other brokers of this replica set that answer.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct PeerEpochs {
-    pub of_master: i64,
-    pub of_any: i64,
+    pub of_master: Option<i64>,
+    pub of_any: Option<i64>,
 }
 
 impl PeerEpochs {
@@ -35,7 +35,7 @@ impl PeerEpochs {
         let questions = brokers.iter().map(|(_, addr)| set.epoch_at(client, addr, RPC_TIMEOUT_MS));
         let mut latest = Self::default();
         for ((id, _), answer) in brokers.iter().zip(join_all(questions).await) {
-            let epoch = answer.ok().flatten().unwrap_or(0);
+            let epoch = answer.ok().flatten();
             latest.of_any = latest.of_any.max(epoch);
             if *id == MASTER_ID {
                 latest.of_master = latest.of_master.max(epoch);
@@ -45,29 +45,37 @@ impl PeerEpochs {
     }
 
     /// The epoch that a starting master begins; `None` if it goes on in its `own`.
-    pub(crate) fn next(self, own: i64, verdict: Verdict) -> Result<Option<i64>, Replaced> {
+    pub(crate) fn next(self, own: i64, verdict: Verdict) -> Result<Option<i64>, OtherMaster> {
         match verdict {
+            // That master may have acknowledged messages which this slave lacks.
+            Verdict::Slave if self.of_master >= Some(own) => Err(OtherMaster::Runs),
             // This skips the epoch of a handover whose first record has not reached this slave.
-            Verdict::Slave => Ok(Some(own.max(self.of_any).saturating_add(2))),
-            Verdict::Replaced => Err(Replaced),
-            _ if self.of_master > own => Err(Replaced),
+            Verdict::Slave => Ok(Some(own.max(self.of_any.unwrap_or(0)).saturating_add(2))),
+            Verdict::Replaced => Err(OtherMaster::IsLater),
+            _ if self.of_master > Some(own) => Err(OtherMaster::IsLater),
             _ => Ok(None),
         }
     }
 }
 
-/// Another broker of the replica set has become master after this one.
+/// The reasons why a broker does not start as master.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Replaced;
+pub(crate) enum OtherMaster {
+    Runs,
+    IsLater,
+}
 
-impl Replaced {
+impl OtherMaster {
     pub(crate) fn refusal(self, root: &Path) -> anyhow::Error {
-        anyhow::anyhow!(
-            "this master was replaced: another broker of its name has become master since. Set \
-             brokerRole=SLAVE and a free brokerId here, and start again. If the other broker is lost \
-             with its messages, wait until no name server lists it, and run `echo restored > {}`",
-            root.join(skua_store::LAST_RUN_FILE).display()
-        )
+        let cause = match self {
+Self::Runs => "it was a slave, and its master still runs. Set brokerRole=SLAVE and its old brokerId \
+                 again, and use `skua cluster switch`. Or stop that master first".to_owned(),
+Self::IsLater => format!(
+                "this master was replaced by another broker of its name. Set brokerRole=SLAVE and a \
+                 free brokerId here. If the other broker is lost for good with its messages, run \
+                 `echo restored > {}`", root.join(skua_store::LAST_RUN_FILE).display()),
+};
+        anyhow::anyhow!("this broker cannot start as master: {cause}")
     }
 }
 
@@ -79,11 +87,9 @@ pub(crate) async fn check_holder(
     epoch: i64,
 ) {
     let Some(set) = role.pair() else { return };
-    let is_later = match set.epoch_at(client, holder, RPC_TIMEOUT_MS).await {
-        Ok(other) => other > Some(epoch),
-        // The two masters may be cut off from each other. Only a former slave can be a successor.
-        Err(_) => role.has_had_slaves(),
-    };
+    // Anybody can register with this name, so only the holder's own answer counts.
+    let is_later =
+        set.epoch_at(client, holder, RPC_TIMEOUT_MS).await.is_ok_and(|it| it > Some(epoch));
     if is_later && role.broker.is_master() && role.broker.logged_epoch() == epoch {
         skua_coverage::error!(
             holder,

@@ -239,11 +239,6 @@ impl RoleChanger {
         self.replica_set.as_deref().filter(|_| !self.is_elected)
     }
 
-    pub(crate) fn has_had_slaves(&self) -> bool {
-        let root = &self.broker.current_settings().store.store_path_root_dir;
-        crate::replication::slave_hosts::noted(&self.runtime, root.as_ref()).is_some()
-    }
-
     /// Ends the role of a replaced master, also for its next starts.
     pub(crate) async fn retire(&self) {
         self.demote(skua_protocol::names::MASTER_ID).await;

@@ -369,7 +369,7 @@ impl Machine {
                 self.start_after(off_ms);
             }
             // A service manager tries again. If the refusal is wrong, the cluster does not recover.
-            ExitReason::CannotStart(why) if why.contains("this master was replaced") => {
+            ExitReason::CannotStart(why) if why.contains("cannot start as master") => {
                 self.end(CrashKind::Process, ShutdownKind::Killed);
                 self.refusal.replace(Some(why));
                 self.start_after(self.site.world.paced(5000));

@@ -249,7 +249,7 @@ fn a_handover_does_not_begin_the_pause_again() {
 
 #[test]
 fn a_replaced_master_serves_again_only_as_its_error_says() {
-    for (keeps_running, is_cut) in [(false, false), (false, true), (true, false)] {
+    for keeps_running in [false, true] {
         scenario(|sim| {
             let [old, new] = sim.pair("ASYNC_MASTER", "");
             send(&old, "old", 3);
@@ -264,17 +264,20 @@ fn a_replaced_master_serves_again_only_as_its_error_says() {
             if !keeps_running {
                 old.cut_power();
             }
-            if is_cut {
+            new.set("brokerRole=ASYNC_MASTER brokerId=0");
+            if keeps_running {
+                new.launch();
+                assert!(new.refusal().contains("its master still runs"));
                 sim.cut(&old, &new);
             }
-            new.set("brokerRole=ASYNC_MASTER brokerId=0");
             new.start();
+            sim.heal_network();
             old.launch();
             assert!(old.refusal().contains("this master was replaced"));
             assert_eq!(new.send(TOPIC), Success);
             new.stop();
             assert!(old.refusal().contains("echo restored > /store/lastRun"));
-            if is_cut {
+            if keeps_running {
                 old.write("/store/lastRun", "restored\n");
                 old.wait_send(TOPIC);
             } else {
