@@ -39,8 +39,8 @@ pub enum InjectedBug {
     SilentConnectionsStay,
     /// A master without a lease refuses sends, but grants locks.
     FenceCoversOnlySends,
-    /// A master that hands its role over takes a refusal for the fate of all its attempts.
-    RefusalUndoesEarlierAttempt,
+    /// A master that hands its role over takes a missing answer for a refusal.
+    NoAnswerCountsAsRefusal,
     /// A proxy keeps its connection to a silent broker, and does not probe that broker.
     SilentBrokersStayInUse,
     /// The answer to a send names the next offset.

@@ -344,18 +344,12 @@ impl RpcTransport for SimRpcTransport {
         timeout_ms: u64,
     ) -> ScopedFuture<'a, Result<Command, CallError>> {
         local(async move {
-            let hides_attempts = self.0.shared.planted
-                == Some(InjectedBug::RefusalUndoesEarlierAttempt)
+            let hides_failure = self.0.shared.planted == Some(InjectedBug::NoAnswerCountsAsRefusal)
                 && request.code == RequestCode::TakeOver as i32;
-            if hides_attempts {
-                for _ in 0..200 {
-                    match self.0.call(addr, request.clone(), timeout_ms as i64).await {
-                        Ok(answer) => return Ok(answer),
-                        Err(_) => self.0.shared.world().sleep(100).await,
-                    }
-                }
-            }
             let answer = self.0.call(addr, request, timeout_ms as i64).await;
+            if hides_failure && answer.is_err() {
+                return Ok(Command::response(skua_protocol::ResponseCode::SystemError));
+            }
             answer.map_err(|why| call_error(addr, timeout_ms, why))
         })
     }

@@ -50,7 +50,7 @@ const EVER: i64 = i64::MAX / 2;
 const KNOWN_FAULTS: &[KnownFault] = &[
     KnownFault {
         name: "a slow link stops the backup",
-        seed: Some(41310),
+        seed: Some(10000000000041310),
         anomalies: &[FailedCommand],
         matches: |it| it.says("Degraded(Slow): the log is not copied"),
     },
@@ -118,7 +118,7 @@ const KNOWN_FAULTS: &[KnownFault] = &[
     },
     KnownFault {
         name: "refused credentials of the bucket stop a start",
-        seed: Some(187),
+        seed: Some(3000000000187),
         anomalies: &[RefusedStart],
         matches: |it| it.says("the object store refuses"),
     },
@@ -145,7 +145,7 @@ const KNOWN_FAULTS: &[KnownFault] = &[
     },
     KnownFault {
         name: "ordered pops go back when a master returns to a slave that has acted",
-        seed: Some(64473),
+        seed: Some(10000000000064473),
         anomalies: &[Redelivery, TwoHolders],
         matches: |it| {
             let mut ordered =
