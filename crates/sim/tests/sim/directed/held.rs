@@ -35,6 +35,10 @@ fn assert_not_absent(broker: &Server, first: usize, end: usize) {
         let body = String::from_utf8_lossy(&ask(broker, code, "").body).into_owned();
         assert!(body.contains(&format!("\"{field}\":{end},")), "{body}");
     }
+}
+
+#[track_caller]
+fn assert_no_offset_by_time(broker: &Server) {
     let by_time = ask(broker, Code::SearchOffsetByTimestamp, "timestamp=9000000000000");
     assert_eq!(by_time.code, ServiceNotAvailable as i32);
 }
@@ -63,6 +67,7 @@ fn messages_that_wait_for_a_missing_or_silent_slave_count() {
             }
             (0..2).for_each(|_| assert_eq!(master.send(TOPIC), status));
             assert_not_absent(&master, 3, 5);
+            assert_no_offset_by_time(&master);
             assert_eq!(master.max_offset(TOPIC), Some(5));
             assert_eq!(master.code(pull(TOPIC, 0, 5)), PullNotFound);
             assert_eq!(pop_code(&master, sim.now().0), ServiceNotAvailable as i32);
@@ -96,6 +101,7 @@ fn messages_that_wait_for_the_end_of_a_pause_count() {
         assert_eq!(broker.max_offset(TOPIC), Some(3));
         broker.send_many(TOPIC, 2, 10);
         assert_not_absent(&broker, 3, 5);
+        assert_no_offset_by_time(&broker);
         assert_eq!(broker.max_offset(TOPIC), None);
         assert_eq!(broker.table(Code::GetBrokerRuntimeInfo)["table"][HELD_FOR_PAUSE_KEY], "2");
         assert!(broker.is_ready());
@@ -109,7 +115,8 @@ fn a_failed_read_is_not_the_end_of_a_queue() {
     scenario(|sim| {
         let broker = sim.broker("");
         broker.create_group("readers");
-        broker.send_many(TOPIC, 3, 10);
+        // The store caches no records of this size.
+        broker.send_many(TOPIC, 3, 20_000);
         broker.send_many("filler", 14, 30_000);
         broker.stop();
         broker.start();
