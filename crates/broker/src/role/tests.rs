@@ -24,7 +24,11 @@ fn switch(a: &TestBroker, b: &TestBroker, name_of_b: &str) {
     assert!(a.broker.is_idle());
     a.broker.close_log(a.now);
     b.copy_log(a);
-    drop(b.broker.lead(0, crate::LogCompleteness::Clean, b.now).expect("it has the whole log"));
+    drop(
+        b.broker
+            .lead(b.broker.logged_epoch() + 1, crate::LogCompleteness::Clean, b.now)
+            .expect("it has the whole log"),
+    );
     a.broker.set_master(None, |master| master.address = Some(name_of_b.to_owned()));
     a.broker.follow(1, a.now);
 }
@@ -169,7 +173,11 @@ fn offsets_do_not_go_back_when_the_new_master_has_older_ones() {
     a.broker.tables.offsets.commit(GroupQueue { topic: "T", group: "g", queue: 0 }, 9, a.now);
     a.broker.demote(1);
     a.broker.follow(1, a.now);
-    drop(b.broker.lead(0, crate::LogCompleteness::Clean, b.now).expect("it has the whole log"));
+    drop(
+        b.broker
+            .lead(b.broker.logged_epoch() + 1, crate::LogCompleteness::Clean, b.now)
+            .expect("it has the whole log"),
+    );
     a.copy_log(&b);
     assert_eq!(
         a.broker.tables.offsets.committed(GroupQueue { topic: "T", group: "g", queue: 0 }),
@@ -219,7 +227,11 @@ fn a_forwarded_long_poll_begins_again_at_the_broker_that_takes_over() {
         panic!("there is no message yet")
     };
     b.copy_log(&a);
-    drop(b.broker.lead(0, crate::LogCompleteness::Clean, b.now).expect("it has the whole log"));
+    drop(
+        b.broker
+            .lead(b.broker.logged_epoch() + 1, crate::LogCompleteness::Clean, b.now)
+            .expect("it has the whole log"),
+    );
     assert_eq!(b.send("T", 0, "", "new").code, 0);
     b.dispatch();
     assert_eq!(pop_tests::bodies(&ready(waiting)), ["new"]);
