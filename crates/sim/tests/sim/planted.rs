@@ -50,7 +50,7 @@ const MISTAKES: &[(InjectedBug, Anomaly, u64, BrokerTopology, &str)] = &[
     (NewFormatAtOnce, NoConvergence, 10000000000000174, Group, "Upgrade"),
     (Past(ChecksWithoutLease), LostMessage, 10000000001410195, Controlled, "ControllersCutOff;Transaction;CheckInterval;CheckMax;fault_ms_max: 90000"),
     (Past(SegmentsLackRestoreStart), FailedCommand, 1000000000350, Single, "ObjectStore;ExpiredStart"),
-    (Past(NoRetentionGrace), FailedCommand, 12000000000949, Single, "Retention"),
+    (Past(NoRetentionGrace), FailedCommand, 36000000000949, Single, "Retention"),
     (Past(NoFolderOwner), TwoMasters, 339, Single, "SecondCluster"),
 ];
 
