@@ -183,12 +183,6 @@ pub(crate) async fn read_as(
     while offset < offsets.end {
         let wanted = i32::try_from(offsets.end - offset).unwrap_or(i32::MAX);
         let pulled = consumer.pull(queue, offset, wanted, None).await?;
-        if pulled.status == PullStatus::NoMatchedMessage && pulled.next_offset == offset {
-            let broker = &queue.broker_name;
-            return Err(AdminError::other(format!(
-                "{broker} cannot serve offset {offset} yet; try again later"
-            )));
-        }
         found.extend(
             pulled.messages.into_iter().filter(|of| of.queue_offset < offsets.end).map(keep),
         );

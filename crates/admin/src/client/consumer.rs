@@ -194,7 +194,13 @@ impl<'a> Consumer<'a> {
         let Some(status) = PullStatus::of(answer.command.code) else {
             return Err(answer.refusal(ServerRole::Broker));
         };
-        self.pulled(&answer, status)
+        let pulled = self.pulled(&answer, status)?;
+        // The broker holds the message back, and only a long poll waits for it.
+        if hold.is_none() && status == PullStatus::NoMatchedMessage && pulled.next_offset == offset
+        {
+            return Err(answer.refusal(ServerRole::Broker));
+        }
+        Ok(pulled)
     }
 
     /// Pulls as many messages as a broker gives at once.

@@ -529,17 +529,15 @@ fn park(
 
 /// How long a pull waits before its consumer asks again for held messages.
 const HELD_RETRY_DELAY_MS: i64 = 500;
-/// The same for a pull without long polling, so that its consumer does not spin during a pause.
+/// The same for a pull without long polling, so that its consumer does not spin.
 const SHORT_PULL_DELAY_MS: i64 = 100;
 /// The same while a replica applies a record of tables.
 const METADATA_APPLY_RETRY_DELAY_MS: i64 = 10;
 
 /// The answer to a pull that cannot be served yet. Clients repeat a pull at once after
-/// `PULL_RETRY_IMMEDIATELY`. So a pull that may not wait gets an error, unless the cause ends by itself.
+/// `PULL_RETRY_IMMEDIATELY`. A pull that may not wait gets an error if the disk fails.
 fn ask_again(broker: &Broker, pull: &PullRequest, cause: QueueUnavailable, now: Millis) -> Command {
-    let ends_by_itself =
-        matches!(cause, QueueUnavailable::Changed | QueueUnavailable::Held(HoldReason::Pause));
-    if pull.suspend_ms.is_none() && !ends_by_itself {
+    if pull.suspend_ms.is_none() && cause == QueueUnavailable::Unreadable {
         return RequestError::from(cause).answer();
     }
     let end = match cause {
@@ -561,7 +559,7 @@ fn ask_again(broker: &Broker, pull: &PullRequest, cause: QueueUnavailable, now: 
     answer(broker, pull, &again, now).with_remark(cause.to_string())
 }
 
-/// Like [`ask_again`], after a delay if the pull may wait.
+/// Like [`ask_again`], after a delay if the pull may wait or asks for held messages.
 fn unavailable(
     broker: &Broker,
     pull: &PullRequest,
@@ -569,10 +567,10 @@ fn unavailable(
     now: Millis,
 ) -> ServiceOutcome {
     let answer = ask_again(broker, pull, cause, now);
-    let brake_ms =
-        (cause == QueueUnavailable::Held(HoldReason::Pause)).then_some(SHORT_PULL_DELAY_MS);
-    let Some(suspend_ms) = pull.suspend_ms.or(brake_ms) else {
-        return ServiceOutcome::Reply(answer);
+    let suspend_ms = match (pull.suspend_ms, cause) {
+        (Some(ms), _) => ms,
+        (None, QueueUnavailable::Held(_)) => SHORT_PULL_DELAY_MS,
+        (None, _) => return ServiceOutcome::Reply(answer),
     };
     let delay_ms = match cause {
         QueueUnavailable::Held(_) => HELD_RETRY_DELAY_MS,

@@ -2,7 +2,9 @@
 
 use serde_json::json;
 use skua_protocol::RequestCode as Code;
-use skua_protocol::ResponseCode::{PullNotFound, PullOffsetMoved, ServiceNotAvailable, Success};
+use skua_protocol::ResponseCode::{
+    PullNotFound, PullOffsetMoved, PullRetryImmediately, ServiceNotAvailable, Success,
+};
 use skua_sim::scenario::{SLAVE_CONF, Server, message, pull, request, scenario};
 
 use super::{ACCOUNTS, TOPIC, create_user, has_pop_mode, has_user, lock_request, locks, pop_mode};
@@ -255,7 +257,7 @@ fn a_master_that_is_cut_off_sends_no_consumer_back() {
         leader.wait_send(TOPIC);
         assert_eq!(leader.code(pull(TOPIC, 0, 5)), PullOffsetMoved);
         group.others(&leader).iter().for_each(|other| sim.cut(&leader, other));
-        assert_eq!(leader.code(pull(TOPIC, 0, 5)), ServiceNotAvailable);
+        assert_eq!(leader.code(pull(TOPIC, 0, 5)), PullRetryImmediately);
     });
     scenario(|sim| {
         let cluster = sim.controlled(2, "");
@@ -264,6 +266,6 @@ fn a_master_that_is_cut_off_sends_no_consumer_back() {
         assert_eq!(master.code(pull(TOPIC, 0, 5000)), PullOffsetMoved);
         sim.cut(&master, &cluster.controller);
         sim.until("the end of the lease", || master.send(TOPIC) == ServiceNotAvailable);
-        assert_eq!(master.code(pull(TOPIC, 0, 5000)), ServiceNotAvailable);
+        assert_eq!(master.code(pull(TOPIC, 0, 5000)), PullRetryImmediately);
     });
 }

@@ -17,10 +17,8 @@ fn ask(broker: &Server, code: Code, more: &str) -> skua_protocol::Command {
 /// The queue ends at `end`, and its messages from `first` on cannot be pulled.
 #[track_caller]
 fn assert_not_absent(broker: &Server, first: usize, end: usize) {
-    let is_paused = broker.inside().broker.is_paused();
-    assert_eq!(
-        broker.code(pull(TOPIC, 0, first)),
-        if is_paused { PullRetryImmediately } else { ServiceNotAvailable }
+    assert!(
+        [PullRetryImmediately, ServiceNotAvailable].contains(&broker.code(pull(TOPIC, 0, first)))
     );
     let mut long_poll = pull(TOPIC, 0, first);
     long_poll.fields.set("sysFlag", "6");
@@ -67,6 +65,7 @@ fn messages_that_wait_for_a_missing_or_silent_slave_count() {
             }
             (0..2).for_each(|_| assert_eq!(master.send(TOPIC), status));
             assert_not_absent(&master, 3, 5);
+            assert_eq!(master.code(pull(TOPIC, 0, 3)), PullRetryImmediately);
             assert_no_offset_by_time(&master);
             assert_eq!(master.max_offset(TOPIC), Some(5));
             assert_eq!(master.code(pull(TOPIC, 0, 5)), PullNotFound);
