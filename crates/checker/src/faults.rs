@@ -330,9 +330,9 @@ impl<'a> Faults<'a> {
         let has_failed_over = self.during(time).any(|it| self.uncopied_by(it).is_some());
         // Only the next start reads the damaged file.
         let has_read_damage = self.during(Interval(0, at)).any(|it| {
-            let is_pair = matches!(self.config.mode, Mode::AsyncPair | Mode::SyncPair);
+            let is_raft = self.config.mode == Mode::Raft;
             (it.kind == FaultKind::Damaged(DamagedData::LastRun)
-                || is_pair && it.kind == FaultKind::Damaged(DamagedData::CommitLog))
+                || !is_raft && it.kind == FaultKind::Damaged(DamagedData::CommitLog))
                 && self.next_start(it.machine, it.time.0).is_some_and(|start| start >= time.0)
         });
         let failures = [

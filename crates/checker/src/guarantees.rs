@@ -105,7 +105,7 @@ const EVERY_MODE: &[Guarantee] = {
         (Handover, "handover or change of members", Loss::None, Pause::No, &[Due]),
         (WrongClock, "a broker's clock is wrong", Loss::None, Pause::No, &[Due, Invisible]),
         (DamagedTimes, "[damage](../help/damaged-log.md) to a file with delivery times", Loss::Waiting, Pause::No, &[Due]),
-        (DamagedLastRun, "damage to the file `lastRun`, or in a pair to the end of the log", Loss::None, Pause::Yes, &[]),
+        (DamagedLastRun, "damage to the file `lastRun`, or outside of a Raft group to the log", Loss::None, Pause::Yes, &[]),
     ]
 };
 

@@ -84,6 +84,8 @@ pub(crate) struct RunFacts {
     pub page_cache: Option<String>,
     pub was_killed: bool,
     pub has_disk_failed: bool,
+    /// The length of the shortest file of the commit log that is not empty.
+    pub shortest_log_file: Option<u64>,
 }
 
 /// The result of [`RunFacts::judge`].
@@ -102,8 +104,11 @@ impl RunFacts {
         let (disk, path) = (runtime.disk(), store.root.join(LAST_RUN_FILE));
         let folders = [&store.root, &store.commit_log].into_iter().chain(&store.commit_log_more);
         let caches: Option<BTreeSet<_>> =
-            folders.map(|folder| runtime.system().page_cache_id(folder)).collect();
+            folders.clone().map(|folder| runtime.system().page_cache_id(folder)).collect();
+        let files = folders.skip(1).flat_map(|folder| disk.list(folder).unwrap_or_default());
+        let log_files = files.filter(|file| file.len > 0 && file.name.parse::<u64>().is_ok());
         Self {
+            shortest_log_file: log_files.map(|file| file.len).min(),
             record: disk.read_text(&path).unwrap_or_else(|_| Some(String::new())),
             identity: disk.identity(&path).unwrap_or(0),
             page_cache: caches.map(|ids| Vec::from_iter(ids).join("+")),
@@ -277,6 +282,7 @@ mod tests {
                 page_cache: (!end.contains("blind")).then(|| "cache".to_owned()),
                 was_killed: end.contains("killed"),
                 has_disk_failed: end.contains("failed"),
+                shortest_log_file: None,
             };
             let judged = facts.judge();
             assert_eq!((judged.lost, judged.verdict), (lost, verdict), "{record}, {end}");

@@ -536,6 +536,7 @@ impl OpenedStore {
             role,
             run: self.run.clone(),
             is_log_empty: store.appended() == store.min_physical_offset(),
+            log_file_size: store.commit_log_file_size(),
             was_used_by_other: store.was_used_by_other(),
             has_raft_state: self.has_raft_state,
             asks_for_files: runtime.disk().exists(&use_files_marker(root)),

@@ -35,6 +35,7 @@ pub(crate) struct StartFacts {
     pub role: ConfiguredRole,
     pub run: RunFacts,
     pub is_log_empty: bool,
+    pub log_file_size: u64,
     /// RocketMQ or Skua 0.2.0 has run on this store after this version.
     pub was_used_by_other: bool,
     /// The store has the files of a Raft group, so RocketMQ cannot open it.
@@ -76,6 +77,7 @@ impl StartPlan {
         let StartFacts { role, is_log_empty, was_used_by_other, has_raft_state, .. } = *facts;
         let (run, judged) = (&facts.run, facts.run.judge());
         let is_first_start = run.record.is_none() && is_log_empty && !was_used_by_other;
+        let is_cut = run.shortest_log_file.is_some_and(|len| len < facts.log_file_size);
         let (verdict, last_run) = match judged.verdict {
             _ if role == ConfiguredRole::Slave => (Verdict::Slave, judged.cause),
             // A start writes `lastRun` before it serves anybody.
@@ -83,6 +85,10 @@ impl StartPlan {
             // The file describes an earlier run than that one.
             _ if was_used_by_other && judged.lost != LostWrites::None => {
                 (Verdict::MayHaveLost, "a crash of another server")
+            }
+            // After a crash, no checksum says how far that file went. The index of a Raft member does.
+            Verdict::Complete if is_cut && run.was_killed && !has_raft_state => {
+                (Verdict::MayHaveLost, "a crash, and a file of the commit log is too short")
             }
             verdict => (verdict, judged.cause),
         };
@@ -150,8 +156,10 @@ mod tests {
                 page_cache: Some(if has("boot") { "new" } else { "cache" }.to_owned()),
                 was_killed: has("abort"),
                 has_disk_failed: has("disk-failed"),
+                shortest_log_file: Some(if has("short") { 1 } else { 100 }),
             },
             is_log_empty: has("empty"),
+            log_file_size: 100,
             was_used_by_other: has("java"),
             has_raft_state: has("raft"),
             asks_for_files: has("useFiles"),
@@ -177,6 +185,8 @@ mod tests {
             (Role::Master, "disk-failed", MayHaveLost, Lead),
             (Role::Master, "abort slaves", Complete, Lead),
             (Role::Master, "abort boot slaves", MayHaveLost, AskSlaves(End { slaves: 1 })),
+            (Role::Master, "abort short slaves", MayHaveLost, AskSlaves(End { slaves: 1 })),
+            (Role::Master, "short slaves", Complete, Lead),
             (Role::Master, "copy slaves", Copied, Lead),
             (Role::Master, "copy slaves ahead", Copied, AskSlaves(End { slaves: 1 })),
             (Role::Master, "was-slave abort boot slaves", Slave, Lead),
