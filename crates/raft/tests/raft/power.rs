@@ -3,6 +3,16 @@
 use crate::cluster::Cluster;
 use crate::{elected, elected_within};
 
+/// Gives a member up at the others, as an operator does, and returns their leader.
+fn elected_without(cluster: &mut Cluster, lost: u64) -> u64 {
+    cluster.run(15_000);
+    assert_eq!(cluster.leader(), None, "the others wait for that member");
+    for incarnation in cluster.nodes.values_mut().filter_map(|node| node.incarnation.as_mut()) {
+        incarnation.group.give_up(skua_raft::PeerId(lost)).expect("a silent voter");
+    }
+    elected_within(cluster, 150_000)
+}
+
 /// In practice, checkpoints are rare, so nothing may depend on them.
 #[test]
 fn a_group_keeps_what_was_flushed_before_all_members_lost_their_power() {
@@ -39,7 +49,7 @@ fn a_member_with_messages_that_the_majority_has_lost_joins_again() {
         node.run(|incarnation| incarnation.group.close());
         node.is_wanted = false;
         cluster.crash_all();
-        let new = elected_within(&mut cluster, 150_000);
+        let new = elected_without(&mut cluster, old);
         // The new log is shorter than the old one in some runs, and longer in others.
         for _ in 0..seed % 2 * 60 {
             cluster.send(new);
@@ -67,7 +77,7 @@ fn a_group_keeps_its_origin_if_the_power_fails_just_after_its_first_election() {
         node.run(|incarnation| incarnation.group.close());
         node.is_wanted = false;
         cluster.crash_all();
-        let new = elected_within(&mut cluster, 150_000);
+        let new = elected_without(&mut cluster, old);
         assert_eq!(origin_at(&cluster, new), origin, "seed {seed}");
         cluster.heal_and_check(&[1, 2, 3]);
     }
