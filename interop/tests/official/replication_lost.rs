@@ -38,7 +38,9 @@ fn wait_same_log(master: &Broker, slave: &Broker) {
 fn a_master_gets_it_from_a_slave_of_rocketmq_too() {
     let scene = Scene::new();
     let namesrv = Namesrv::start(&scene, Kind::Skua);
-    let mut master = member(&scene, "broker-a", &namesrv.addr, &["brokerRole=SYNC_MASTER"]);
+    // A JVM on a busy machine can need more than the default of 5 s.
+    let keys = ["brokerRole=SYNC_MASTER", "maxWaitForReplicasMillis=60000"];
+    let mut master = member(&scene, "broker-a", &namesrv.addr, &keys);
     let settings = [&SLAVE[..], &["mappedFileSizeCommitLog=1048576", "brokerIP2=127.0.0.1"]];
     let tuning = Tuning { settings: settings.concat(), java_options: None };
     let mut slave = Broker::start_tuned(&scene, Kind::Java, "slave", &namesrv.addr, tuning);

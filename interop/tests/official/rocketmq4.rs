@@ -204,6 +204,8 @@ fn pairs_name_servers_and_stores_work_with_both_kinds() {
         java.start_again(kind);
         expect_waiting(&mut driver, &java.addr, turn);
     }
+    // A late heartbeat of a stopped consumer keeps its group in use until the connection ends.
+    drop(driver);
     fs::write(scene.path().join("file.yml"), "topics: []\ngroups: []").expect("a file");
     let deleted = ["- topic plain on java-a,skua-b with 200 messages", "- group readers on"];
     run("apply -f file.yml --prune --dry-run", 0, &deleted);
