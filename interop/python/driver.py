@@ -64,6 +64,9 @@ class Sender:
         # Its name is part of the client's id; the wrapper has no method for it.
         dll.SetProducerInstanceName(self.producer._handle, name.encode())
         self.producer.start()
+        # The client sends its first heartbeat after 10 ms, and shows that to nobody. If it connects to a
+        # broker for that, it fails a send of the same moment with "No route info".
+        time.sleep(0.2)
         self.flooding, self.flooded = False, []
 
     def message(self, values, i):
