@@ -73,7 +73,7 @@ pub enum Wait<T> {
 }
 
 impl<T> Wait<T> {
-    pub fn later(future: impl Future<Output = T> + Send + 'static) -> Self {
+    pub fn from_future(future: impl Future<Output = T> + Send + 'static) -> Self {
         Self::Later(Box::pin(future))
     }
 

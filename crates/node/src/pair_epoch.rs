@@ -47,7 +47,7 @@ impl PeerEpochs {
     /// The epoch that a starting master begins; `None` if it goes on in its `own`.
     pub(crate) fn next(self, own: i64, verdict: Verdict) -> Result<Option<i64>, OtherMaster> {
         match verdict {
-            // That master may have acknowledged messages which this slave lacks.
+            // The running master may have acknowledged messages which this slave lacks.
             Verdict::Slave if self.of_master >= Some(own) => Err(OtherMaster::Runs),
             // This skips the epoch of a handover whose first record has not reached this slave.
             Verdict::Slave => Ok(Some(own.max(self.of_any.unwrap_or(0)).saturating_add(2))),

@@ -42,7 +42,7 @@ pub const MAY_STAY_UNSAVED_FIELD: &str = "mayStayUnsaved";
 pub const GRPC_CLIENTS: &str = "grpcClients";
 /// A broker has a group with this prefix from the start of a drain until its undo. The group's
 /// `brokerId` has the bits of `brokerPermission` that the drain takes away from each broker of Skua.
-/// That field is used because all versions of RocketMQ keep it, and copy it to their slaves.
+/// Skua uses `brokerId` because all versions of RocketMQ keep it, and copy it to their slaves.
 pub const DRAIN_GROUP_PREFIX: &str = "CID_RMQ_SYS_DRAIN_";
 
 // Keys of a broker's runtime information that only Skua has.

@@ -68,7 +68,7 @@ impl Replication for ScriptedReplication {
         let Some(epoch) = commit.epoch else { return Wait::Ready(lost()) };
         if self.is_group {
             let broker = broker.clone();
-            return Wait::later(async move {
+            return Wait::from_future(async move {
                 let agrees = Box::pin(group_agrees(&broker, &commit, epoch));
                 let agreed = broker.deadline(COMMIT_TIMEOUT_MS).limit(agrees).await;
                 if agreed == Some(true) { response } else { lost() }
@@ -89,7 +89,7 @@ impl Replication for ScriptedReplication {
             return Wait::Ready(response);
         }
         let confirmed = self.store.confirmed_when(end, epoch);
-        Wait::later(async move {
+        Wait::from_future(async move {
             if let Some(delay) = delay {
                 delay.await;
             }
@@ -107,7 +107,7 @@ impl Replication for ScriptedReplication {
             return Wait::Ready(!self.lacks_lease.load(Ordering::SeqCst));
         }
         let check = self.store.confirm_leadership(epoch);
-        Wait::later(async { check.await.is_ok() })
+        Wait::from_future(async { check.await.is_ok() })
     }
 
     fn transition(&self, transition: LogTransition) -> Option<Epoch> {

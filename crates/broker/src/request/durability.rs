@@ -153,7 +153,7 @@ fn await_commit(
         return broker.replication.commit(broker, commit, answer);
     };
     let safe = broker.replication.commit(broker, commit, answer);
-    Wait::later(async { join(registered, safe.resolve()).await.1 })
+    Wait::from_future(async { join(registered, safe.resolve()).await.1 })
 }
 
 /// Registers all topics. The future ends when the name servers know them, or after

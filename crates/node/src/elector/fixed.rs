@@ -103,7 +103,7 @@ impl Replication for FixedReplication {
         }
         let (depositions, before) =
             (self.depositions.clone(), self.depositions.load(Ordering::SeqCst));
-        Wait::later(async move {
+        Wait::from_future(async move {
             let flushed = async {
                 let Some((deadline, flushed)) = flush else { return Ok(()) };
                 deadline.limit(flushed).await.ok_or(None)?.map_err(Some)

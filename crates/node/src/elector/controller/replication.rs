@@ -45,7 +45,7 @@ impl SyncStateReplication {
             (slaves > 0).then(|| self.replicas.wait(end.0, RequiredSlaveAcks::AtLeast(slaves)));
         // If no member must confirm, only the lease rules out a newer master after the wait.
         let lease = (!keys.all_ack_in_sync_state_set).then(|| self.log.clone());
-        Wait::later(async move {
+        Wait::from_future(async move {
             let steps = pin!(async {
                 // Only records on the disk are confirmed.
                 if let Some(store) = &to_flush {
@@ -96,7 +96,7 @@ impl Replication for SyncStateReplication {
         let (settings, changes_state) = (broker.settings(), commit.need.changes_state());
         let all_ack = settings.store.all_ack_in_sync_state_set;
         // The lease is not enough, because an operator can have another member elected before its end.
-        // That member confirms no further record.
+        // The elected member then confirms no new record of this master.
         let lacks_record = changes_state && commit.end.is_none();
         let end = match commit.log_tables(broker, lacks_record && all_ack && self.log.has_lease()) {
             Ok(end) => end,
@@ -120,7 +120,7 @@ impl Replication for SyncStateReplication {
             return safe;
         }
         let log = self.log.clone();
-        Wait::later(async move {
+        Wait::from_future(async move {
             let response = safe.resolve().await;
             if log.confirm_master().await {
                 response

@@ -43,7 +43,7 @@ impl Replication for RaftReplication {
             return Wait::Ready(response);
         }
         let (broker, store) = (broker.clone(), self.store.clone());
-        Wait::later(async move {
+        Wait::from_future(async move {
             let agreed = pin!(async {
                 let has_tables = commit.confirm_tables(&broker, epoch).await;
                 if !has_tables || commit.need.is_leadership() {
@@ -59,7 +59,7 @@ impl Replication for RaftReplication {
 
     fn confirm(&self, epoch: Epoch) -> Wait<bool> {
         let check = self.store.confirm_leadership(epoch);
-        Wait::later(async { check.await.is_ok() })
+        Wait::from_future(async { check.await.is_ok() })
     }
 
     /// The member opens and closes the log itself, before the broker hears of an election.
