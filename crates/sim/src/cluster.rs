@@ -13,6 +13,7 @@ use skua_protocol::{Command, json};
 
 use crate::client::admin::AdminClient;
 use crate::client::link::ClientRoute;
+use crate::client::tenant::{SCRATCH_TOPIC, Tenant};
 use crate::client::{
     Client, auditor, grpc, grpc_push, nasty, pop, producer, push, reply, tables, witness,
 };
@@ -230,6 +231,24 @@ impl Cluster {
         }
         if plan.has(Feature::InvalidRequests) {
             nasty::start(&Client::new(&self.route), &self.sending_ends);
+        }
+        if plan.has(Feature::Tenant) {
+            let tenant = Tenant {
+                client: Client::new(route),
+                numbers: numbers.clone(),
+                name_servers: self.servers.name_servers.iter().map(|it| it.addr()).collect(),
+                grpc: self.to_proxy.as_ref().map(Client::new),
+            };
+            let stops = self.sending_ends.clone();
+            world.spawn(tenant.client.owner, tenant.run(plan.faulty_ms / 15, move || !stops.get()));
+        }
+        if plan.has(Feature::RemoteEscape) {
+            self.servers.start_successor();
+            let second =
+                Client::new(&route.to((ip(SUCCESSOR_HOST), route.master.get().port()).into()));
+            world.spawn(second.owner, async move {
+                AdminClient::new(&second).create_topic(SCRATCH_TOPIC, 1).await
+            });
         }
         if plan.has(Feature::ShortLivedTopic) {
             let cluster = self.clone();

@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -15,8 +16,10 @@ use skua_store::{Disk, LAST_RUN_FILE};
 use crate::cluster::Cluster;
 use crate::machine::Machine;
 use crate::plan::Fault;
+use crate::scenario::LOG_FILE_BYTES;
 use crate::world::SimExecutor;
 
+pub(crate) const COMMIT_LOG: &str = "/store/commitlog";
 /// The bytes of the commit log that share a checksum.
 const BLOCK_BYTES: usize = 4096;
 const SECTOR_BYTES: usize = 512;
@@ -48,13 +51,24 @@ impl FileDamage {
         Self { path, offset, right: content[offset..end].to_vec(), wrong }
     }
 
+    /// `None` if the file has only zeros.
+    pub(crate) fn anywhere(world: &SimExecutor, disk: &SimDisk, path: &Path) -> Option<Self> {
+        let content = disk.read_whole(path).ok()??;
+        let used = content.iter().rposition(|byte| *byte != 0)? + 1;
+        Some(Self::draw(world, path.to_owned(), &content, used))
+    }
+
+    pub(crate) fn cuts(&self) -> bool {
+        self.wrong.is_none()
+    }
+
     fn range(&self) -> Range<usize> {
         self.offset..self.offset + self.right.len()
     }
 
     pub(crate) fn data(&self) -> DamagedData {
         let path = self.path.to_string_lossy();
-        if path.starts_with("/store/commitlog") {
+        if path.starts_with(COMMIT_LOG) {
             DamagedData::CommitLog
         } else if path.ends_with(LAST_RUN_FILE) {
             DamagedData::LastRun
@@ -70,7 +84,7 @@ impl FileDamage {
         }
     }
 
-    fn apply(&self, disk: &SimDisk) {
+    pub(crate) fn apply(&self, disk: &SimDisk) {
         match &self.wrong {
             Some(wrong) => disk.damage(&self.path, self.offset as u64, wrong),
             None => {
@@ -99,6 +113,13 @@ impl FileDamage {
     }
 }
 
+impl fmt::Display for FileDamage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let how = if self.cuts() { "cut" } else { "changed" };
+        write!(f, "{how}: {:?} of {}", self.range(), self.path.display())
+    }
+}
+
 #[derive(Default)]
 pub(crate) struct DamageInjector {
     /// The machines at which each block of the commit log has been damaged.
@@ -108,18 +129,13 @@ pub(crate) struct DamageInjector {
 impl DamageInjector {
     pub(crate) async fn damage(&self, cluster: &Cluster, machine: &Rc<Machine>) -> Option<()> {
         let (world, disk) = (cluster.world(), &machine.host.disk);
-        let flushed =
-            cluster.replicas().into_iter().map(|it| Some(it.running()?.store.flushed_offset().0));
-        let copied = flushed.min().flatten().unwrap_or(0) as usize;
-        let store = Arc::downgrade(&machine.running()?.store);
-        world.sleep(CHECKSUM_DELAY_MS).await;
-        machine.running().filter(|now| store.ptr_eq(&Arc::downgrade(&now.store)))?;
+        let copied = copied_and_summed(cluster, machine).await?;
 
-        let root = if copied > 0 && world.one_in(2) { "/store/commitlog" } else { "/store" };
+        let root = if copied > 0 && world.one_in(2) { COMMIT_LOG } else { "/store" };
         let path = any_file(world, disk, root.into())?;
         let content = disk.read_whole(&path).ok()??;
         let mut used = content.iter().rposition(|byte| *byte != 0)? + 1;
-        let log_offset = path.strip_prefix("/store/commitlog").ok().and_then(Path::to_str);
+        let log_offset = path.strip_prefix(COMMIT_LOG).ok().and_then(Path::to_str);
         let log_offset = log_offset.map(str::parse::<usize>).transpose().ok()?;
         if let Some(start) = log_offset {
             // The others may have deleted this file.
@@ -135,18 +151,39 @@ impl DamageInjector {
         }
 
         cluster.note(EventKind::Damaged { machine: machine.name.clone(), data: damage.data() });
-        let how = if damage.wrong.is_some() { "changed" } else { "cut" };
-        cluster.note(EventKind::Note(format!(
-            "{how}: {:?} of {}",
-            damage.range(),
-            damage.path.display()
-        )));
+        cluster.note(EventKind::Note(damage.to_string()));
         // A process gets SIGBUS if a mapped file is cut.
         if damage.wrong.is_none() || world.one_in(3) {
             machine.crash(CrashKind::Process);
         }
         machine.fail_disk(None);
         damage.apply(disk);
+        machine.record_damage(damage);
+        machine.start();
+        Some(())
+    }
+
+    /// Removes something that "Automatic repair" in `damaged-log.md` lists.
+    pub(crate) async fn lose_file(&self, cluster: &Cluster, machine: &Rc<Machine>) -> Option<()> {
+        let (world, disk) = (cluster.world(), &machine.host.disk);
+        let file_len = LOG_FILE_BYTES as usize;
+        let whole_files = copied_and_summed(cluster, machine).await? / file_len;
+        let path = if whole_files > 1 && world.one_in(2) {
+            // The first file could count as expired.
+            let start = world.between(1, whole_files as i64 - 1) as usize * file_len;
+            self.reserve(cluster, machine, start..start + file_len).then_some(())?;
+            Path::new(COMMIT_LOG).join(format!("{start:020}"))
+        } else if world.one_in(2) {
+            let file = any_file(world, disk, "/store/consumequeue".into())?;
+            file.ancestors().nth(world.below(4) as usize)?.to_owned()
+        } else {
+            Path::new("/store").join(world.pick(&["checkpoint", "timerwheel", "timerlog"]))
+        };
+        let damage = FileDamage { path, offset: 0, right: Vec::new(), wrong: None };
+        cluster.note(EventKind::Damaged { machine: machine.name.clone(), data: damage.data() });
+        cluster.note(EventKind::Note(format!("the path {} is gone", damage.path.display())));
+        machine.crash(CrashKind::Process);
+        remove(disk, &damage.path);
         machine.record_damage(damage);
         machine.start();
         Some(())
@@ -169,8 +206,26 @@ impl DamageInjector {
     }
 }
 
+/// Waits for new checksums. Returns the offset up to which the log has them, and is flushed at all replicas.
+async fn copied_and_summed(cluster: &Cluster, machine: &Machine) -> Option<usize> {
+    let flushed =
+        cluster.replicas().into_iter().map(|it| Some(it.running()?.store.flushed_offset().0));
+    let copied = flushed.min().flatten().unwrap_or(0) as usize;
+    let store = Arc::downgrade(&machine.running()?.store);
+    cluster.world().sleep(CHECKSUM_DELAY_MS).await;
+    machine.running().filter(|now| store.ptr_eq(&Arc::downgrade(&now.store)))?;
+    Some(copied)
+}
+
+/// Removes a file or a folder for good. The machine's process must have just ended.
+pub(crate) fn remove(disk: &SimDisk, path: &Path) {
+    let removed = disk.remove_dir(path).and_then(|()| disk.file_system(path));
+    let synced = removed.and_then(|files| files.map_or(Ok(()), |files| files.sync()));
+    synced.expect("nothing fails on a disk that has just started");
+}
+
 /// A file that is `path` or lies below it.
-fn any_file(world: &SimExecutor, disk: &SimDisk, path: PathBuf) -> Option<PathBuf> {
+pub(crate) fn any_file(world: &SimExecutor, disk: &SimDisk, path: PathBuf) -> Option<PathBuf> {
     if disk.open(&path).is_ok() {
         return Some(path);
     }

@@ -62,7 +62,7 @@ pub(crate) enum FailingCalls {
 #[derive(Debug)]
 pub(crate) struct CallFault {
     pub calls: FailingCalls,
-    pub below: &'static str,
+    pub below: PathBuf,
     pub one_in: u64,
     pub dice: Random,
 }

@@ -7,7 +7,7 @@
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use skua_checker::{Anomaly, Event, EventKind, Impairment, MessageId, MessageKind};
@@ -19,7 +19,7 @@ use crate::bucket::BucketHealth;
 use crate::client::admin::AdminClient;
 use crate::client::{Client, TIMEOUT_MS, grpc, witness};
 use crate::cluster::Cluster;
-use crate::damage::DamageInjector;
+use crate::damage::{COMMIT_LOG, DamageInjector, any_file};
 use crate::disk::{CallFault, FailingCalls};
 use crate::machine::Machine;
 use crate::operator::Operator;
@@ -29,7 +29,6 @@ use crate::tiered::BUCKET_URL;
 use crate::world::channel::channel;
 use crate::world::{OPERATOR_TASK_OWNER, SimExecutor};
 
-const COMMIT_LOG: &str = "/store/commitlog";
 /// The longest wait for the first start, and for a command that still runs at the planned end.
 const EXTRA_WAIT_MS_MAX: i64 = 90_000;
 
@@ -92,6 +91,9 @@ impl FaultInjector {
         let (world, plan) = (self.world(), &self.cluster.plan);
         if plan.has(Feature::CrashesInRecovery) {
             world.spawn(OPERATOR_TASK_OWNER, world.fork(self.clone().crash_in_recoveries()));
+        }
+        if plan.has(Feature::ConfigWritesFail) {
+            self.cluster.servers.brokers().iter().for_each(|it| it.fail_config_writes());
         }
         if plan.has(Feature::FaultsFromStart) {
             world.sleep(self.duration(1000)).await;
@@ -225,14 +227,24 @@ impl FaultInjector {
                 return self.take_down(machine, Some(CrashKind::Power), self.duration(ms)).await;
             }
             Fault::DiskFull => return machine.fill_disk(ms).await,
-            Fault::CallsFail => {
-                use FailingCalls::{Opens, Reads, Writes};
-                let calls = world.pick(&[Opens, Reads, Writes]);
-                let below =
-                    world.pick(&["/", "/", COMMIT_LOG, "/store/consumequeue", "/store/config"]);
-                let (one_in, dice) = (world.pick(&[1, 3, 20]), Random(world.below(u64::MAX)));
-                return machine.fail_calls(CallFault { calls, below, one_in, dice }, ms).await;
+            Fault::CallsFail if cluster.plan.has(Feature::AnyPathFails) => {
+                return self.fail_any_path(machine, ms).await;
             }
+            Fault::CallsFail => {
+                let paths = ["/", "/", COMMIT_LOG, "/store/consumequeue", "/store/config"];
+                return machine.fail_calls(self.call_fault(&paths.map(PathBuf::from)), ms).await;
+            }
+            Fault::ServerDiskFails => {
+                let Servers { name_servers, controllers, .. } = &cluster.servers;
+                let server = world.pick(&[&name_servers[..], controllers, controllers].concat());
+                if world.one_in(2) {
+                    return server.fill_disk(ms).await;
+                }
+                server.fail_calls(self.call_fault(&["/".into()]), ms).await;
+                // A store takes no writes after an error of its disk, so the operator restarts the server.
+                return self.take_down(&server, None, 1).await;
+            }
+            Fault::FileLost => return self.damage.lose_file(cluster, machine).await.unwrap_or(()),
             Fault::SyncFails => {
                 machine.note_impairment(Impairment::SyncFailure, ms);
                 let sync_fails_in = Some(world.below(5));
@@ -326,8 +338,46 @@ impl FaultInjector {
                 return operator.upgrade(machine, world.one_in(3).then_some(any_crash), ms).await;
             }
             Fault::SecondCluster => return operator.run_second_cluster(ms).await,
+            Fault::StoreMoved => return operator.move_store(machine, ms).await,
+            Fault::MasterDiskReplaced => return operator.replace_disk_of_master(ms).await,
+            Fault::VoterGivenUp => return operator.give_up_voter(machine, ms).await,
+            Fault::PasswordChanged => {
+                let user =
+                    format!(r#"{{"username":"admin","password":"number {}"}}"#, world.below(2));
+                machine.set_keys(&[("initAuthenticationUser", &user)]);
+                return self.take_down(machine, None, ms).await;
+            }
         }
         world.sleep(ms).await;
+    }
+
+    fn call_fault(&self, paths: &[PathBuf]) -> CallFault {
+        use FailingCalls::{Opens, Reads, Writes};
+        let world = self.world();
+        let (calls, below) = (world.pick(&[Opens, Reads, Writes]), world.pick(paths));
+        let (one_in, dice) = (world.pick(&[1, 3, 20]), Random(world.below(u64::MAX)));
+        CallFault { calls, below, one_in, dice }
+    }
+
+    /// Lets the calls for one file or folder fail. A stop and a start then get as far as to that path.
+    async fn fail_any_path(&self, machine: &Rc<Machine>, ms: i64) {
+        let world = self.world();
+        let root =
+            PathBuf::from(world.pick(&["/store", "/store", "/store", "/store/config", COMMIT_LOG]));
+        let file = any_file(world, &machine.host.disk, root.clone()).unwrap_or(root);
+        let paths = file.ancestors().filter(|path| path.starts_with("/store"));
+        let fault = self.call_fault(&Vec::from_iter(paths.map(Path::to_owned)));
+        let restart = async {
+            if world.one_in(2) {
+                world.sleep(world.between(0, ms / 2)).await;
+                // The restart of another broker gives this one new work, or another role.
+                let other = world.pick(&self.cluster.servers.brokers());
+                let crash =
+                    world.pick(&[None, None, Some(CrashKind::Process), Some(CrashKind::Power)]);
+                self.take_down(world.pick(&[machine, &other]), crash, self.duration(ms)).await;
+            }
+        };
+        tokio::join!(machine.fail_calls(fault, ms), restart);
     }
 
     /// Ends a server, and starts it after `ms`. Without a crash, it stops in order.

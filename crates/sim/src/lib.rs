@@ -21,6 +21,7 @@ pub mod drain;
 mod faults;
 pub mod grpc;
 pub mod history;
+mod last_copy;
 mod logs;
 pub mod machine;
 pub mod network;

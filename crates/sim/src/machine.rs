@@ -21,9 +21,9 @@ use skua_node::{
 use skua_protocol::{Command, Millis, QueueId};
 use skua_proxy::ProxyNode;
 use skua_store::disk::{CrashKind, DiskFaults, SimDisk, SyncStall};
-use skua_store::{Disk, Store, StoreControl};
+use skua_store::{CorruptionPolicy, Store, StoreControl};
 
-use crate::damage::FileDamage;
+use crate::damage::{self, FileDamage};
 use crate::disk::CallFault;
 use crate::grpc::GrpcPort;
 use crate::history::History;
@@ -156,7 +156,11 @@ impl Machine {
             name: name.to_owned(),
             host: site.host(number),
             role,
-            file: Rc::new(ConfigFile { text: RefCell::new(conf), on_change }),
+            file: Rc::new(ConfigFile {
+                text: RefCell::new(conf),
+                on_change,
+                is_flaky: Cell::new(false),
+            }),
             process: RefCell::default(),
             running: RefCell::default(),
             terminate: RefCell::default(),
@@ -464,10 +468,7 @@ impl Machine {
     /// Kills the process and empties the disk.
     pub fn lose_store(&self) {
         self.crash(CrashKind::Process);
-        let (disk, root) = (&self.host.disk, "/store".as_ref());
-        let emptied = disk.remove_dir(root).and_then(|()| disk.file_system(root));
-        let synced = emptied.and_then(|files| files.map_or(Ok(()), |files| files.sync()));
-        synced.expect("nothing fails on a disk that has just started");
+        damage::remove(&self.host.disk, "/store".as_ref());
         self.note(EventKind::StoreLost { machine: self.name.clone() });
     }
 
@@ -508,6 +509,19 @@ impl Machine {
         let (runtime, settings) = self.tool();
         let options = runtime.store_options(&settings).expect("valid keys");
         Store::open(options, runtime.disk().clone(), runtime.now()).expect("an intact store")
+    }
+
+    /// Does what `skua store repair --bridge` does.
+    pub(crate) fn repair_store(&self) -> anyhow::Result<()> {
+        let (runtime, settings) = self.tool();
+        let mut options = runtime.store_options(&settings)?;
+        (options.read_whole_log, options.on_damage) = (true, CorruptionPolicy::Bridge);
+        let store = Store::open(options, runtime.disk().clone(), runtime.now())?;
+        for queue in store.queue_list()? {
+            store.max_offset(&queue.topic, queue.queue);
+        }
+        skua_store::note_possible_loss(&self.host.disk, "/store".as_ref())?;
+        Ok(store.close()?)
     }
 
     /// Crashes the machine during one of the next calls to its disk, after `calls` other calls. The
@@ -562,13 +576,20 @@ impl Machine {
         self.note_impairment(Impairment::FlushStall, ms);
         self.note(EventKind::Note(format!(
             "only one in {} {:?} below {}",
-            fault.one_in, fault.calls, fault.below
+            fault.one_in,
+            fault.calls,
+            fault.below.display()
         )));
         self.has_bad_disk.set(true);
         self.host.errors.set(Some(fault));
         self.site.world.sleep(ms).await;
         self.host.errors.set(None);
         self.restart_if_failed();
+    }
+
+    /// Lets some writes of the configuration file fail, until the machine is healed.
+    pub(crate) fn fail_config_writes(&self) {
+        self.file.is_flaky.set(true);
     }
 
     pub(crate) fn evict_cache(&self) {
@@ -629,6 +650,7 @@ impl Machine {
         self.process.borrow().as_ref().inspect(|process| process.heal());
         self.fail_disk(None);
         self.set_clock_error(0);
+        self.file.is_flaky.set(false);
         self.restart_if_failed();
         self.start();
     }

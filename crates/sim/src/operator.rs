@@ -284,6 +284,59 @@ impl Operator {
         self.is_busy.set(false);
     }
 
+    /// Copies a store to another disk, if its broker has stopped in order.
+    pub(crate) async fn move_store(&self, machine: &Rc<Machine>, ms: i64) {
+        let steps = async {
+            machine.stop_or_kill().await;
+            let disk = &machine.host.disk;
+            if !disk.exists("/store/abort".as_ref()) {
+                disk.restore(&disk.copy());
+            }
+            self.world().sleep(ms).await;
+        };
+        machine.keep_down(steps).await;
+    }
+
+    /// Follows "A master with an empty store" in `after-a-crash.md`, if the slave has flushed the whole log.
+    pub(crate) async fn replace_disk_of_master(&self, ms: i64) {
+        let (world, cluster) = (self.world(), &self.cluster);
+        let Some(master) = cluster.master().filter(|it| cluster.is_only_master(it)) else { return };
+        let Some(store) = master.running().map(|running| running.store) else { return };
+        if !cluster.is_ready.get() || is_slave(&master) || self.is_busy.replace(true) {
+            return;
+        }
+        let steps = async {
+            master.stop_or_kill().await;
+            world.sleep(ms).await;
+            let mut others = cluster.replicas().into_iter().filter_map(|it| it.running());
+            if others.any(|slave| slave.store.flushed_offset() == store.appended()) {
+                master.lose_store();
+                self.note(EventKind::Restored { machine: master.name.clone(), lacks_since: None });
+            }
+        };
+        master.keep_down(steps).await;
+        self.is_busy.set(false);
+    }
+
+    /// All members lose power. The operator runs `skua raft give-up` for the one that boots last.
+    pub(crate) async fn give_up_voter(&self, late: &Rc<Machine>, ms: i64) {
+        let (world, cluster) = (self.world(), &self.cluster);
+        let asked =
+            RaftControl { action: "give-up".into(), id: Some(member_id(late)), address: None };
+        let steps = async {
+            for member in cluster.servers.brokers() {
+                member.crash(CrashKind::Power);
+                member.start();
+            }
+            world.sleep(2000).await;
+            for member in cluster.broker_addrs() {
+                let _ = cluster.tools.link.call_at(member, Command::request(&asked), 500).await;
+            }
+            world.sleep(ms).await;
+        };
+        late.keep_down(steps).await;
+    }
+
     pub(crate) fn drain_and_undo(self: &Rc<Self>) {
         let (cluster, faults_end) = (self.cluster.clone(), self.faults_end.clone());
         if cluster.is_ready.get() {
@@ -338,10 +391,15 @@ impl Operator {
                 operator.note(EventKind::Note(format!("raft {action} {}: {said}", member.name)));
                 said
             };
+            let runs_on = operator.cluster.plan.has(Feature::RemovedMemberRuns);
             // A command without an answer may have been done. Its repetition then says so.
             for (action, member, repeated) in
                 [("add", &new, "is a member already"), ("remove", &old, "is not a member")]
             {
+                if runs_on && action == "remove" {
+                    old.crash(CrashKind::Process);
+                    old.start_after(world.between(1, 3000));
+                }
                 loop {
                     let said = ask(action, member).await;
                     if said == "done" || said.contains(repeated) {
@@ -352,6 +410,9 @@ impl Operator {
                     }
                     world.sleep(1000).await;
                 }
+            }
+            if runs_on {
+                world.sleep(6000).await;
             }
             servers.remove_member(&old);
         });

@@ -6,6 +6,7 @@
 use skua_checker::{MessageKind, Mode};
 use skua_seeds::Random;
 
+use crate::client::tenant::TENANT_CONF;
 use crate::planted::InjectedBug;
 use crate::tiered::{BUCKET_URL, ZERO_RETENTION_CONF};
 
@@ -41,6 +42,8 @@ pub enum Fault {
     CallsFail,
     /// A bit of a file flips, a block is written to the wrong place, or a file is cut.
     FileDamage,
+    /// A file or a folder is gone that the broker can rebuild or fetch.
+    FileLost,
     /// An offset in the file of a stopped slave or follower becomes larger.
     OffsetFlips,
     /// A slave or a group member loses its directory, so it must copy the whole log again.
@@ -67,6 +70,8 @@ pub enum Fault {
     ControllerRestarts,
     /// No server reaches a controller.
     ControllersCutOff,
+    /// The disk of a controller or a name server is full, or its calls fail.
+    ServerDiskFails,
     ProxyRestarts,
     /// One of the masters behind a proxy has no power for 20 s.
     MasterGoesDark,
@@ -96,6 +101,14 @@ pub enum Fault {
     SecondCluster,
     /// An operator upgrades one broker, rolls it back, or raises its `formatVersion`.
     Upgrade,
+    /// An operator moves a stopped store to another disk.
+    StoreMoved,
+    /// An operator gives the master of a pair an empty disk, while its slave has all messages.
+    MasterDiskReplaced,
+    /// A group loses power, and an operator gives up a member that comes back later.
+    VoterGivenUp,
+    /// An operator changes the first user's password in the file of only one broker.
+    PasswordChanged,
 }
 
 impl Fault {
@@ -109,7 +122,10 @@ impl Fault {
 
     /// True if the fault is a fixed series of steps, which another fault would break.
     pub(crate) fn is_scripted(self) -> bool {
-        matches!(self, Self::MasterGoesDark | Self::LeadReturns | Self::OffsetFlips)
+        matches!(
+            self,
+            Self::MasterGoesDark | Self::LeadReturns | Self::OffsetFlips | Self::VoterGivenUp
+        )
     }
 }
 
@@ -199,6 +215,20 @@ pub enum Feature {
     GrpcPush,
     /// The commit log is flushed only after seconds, so that each power cut loses messages.
     RareFlushes,
+    /// A client uses compaction, batch queues, lite topics, filters, recalls and dead letters.
+    Tenant,
+    /// After the history, the last copy of a store is damaged.
+    LastCopy,
+    /// Failing calls hit any one file or folder, and often a stop and a start.
+    AnyPathFails,
+    /// Some writes of brokers to their configuration files fail.
+    ConfigWritesFail,
+    /// A slave that acts for its master sends the tenant's due messages to a second master.
+    RemoteEscape,
+    /// A member misses its removal from the group, and runs on for a while.
+    RemovedMemberRuns,
+    /// Brokers and name servers have keys that are of no use.
+    NeedlessKeys,
 }
 
 /// The way in which a group consumes.
@@ -278,7 +308,7 @@ innerClientAuthenticationCredentials={"accessKey":"brokers","secretKey":"their o
 "#;
 
 /// With these intervals, progress is saved more often than the commit log is flushed.
-const SHORT_INTERVALS_CONF: &str = "\
+pub(crate) const SHORT_INTERVALS_CONF: &str = "\
 messageDelayLevel=1s 1s 1s 1s 1s 1s
 flushConsumerOffsetInterval=400
 flushDelayOffsetInterval=400
@@ -364,6 +394,9 @@ const INDEPENDENT_FAULTS: [(Fault, u64, u64); 3] = [
     (Fault::Upgrade, 8, 2_080),
 ];
 
+/// One in this many plans has some of the extras, and the number of the stream that decides it.
+const EXTRAS: (u64, u64) = (4, 239_192);
+
 fn draw_independently<T: Copy>(seed: u64, rows: &[(T, u64, u64)]) -> impl Iterator<Item = T> {
     rows.iter().filter_map(move |&(item, odds, stream)| {
         Random(seed ^ Random(stream).number()).one_in(odds).then_some(item)
@@ -387,7 +420,11 @@ impl SimulationPlan {
     pub fn of(seed: u64) -> Self {
         let number = seed % PLAN_COUNT;
         let brokers = BrokerTopology::BY_LAST_DIGIT[(seed % 10) as usize];
-        let plan = Self { seed, ..Self::of_brokers(brokers, number) };
+        let mut plan = Self { seed, ..Self::of_brokers(brokers, number) };
+        let dice = &mut Random(number ^ Random(EXTRAS.1).number());
+        if dice.one_in(EXTRAS.0) {
+            plan.draw_extras(dice);
+        }
         if Random(number).one_in(2) { plan.shortened() } else { plan }
     }
 
@@ -483,6 +520,44 @@ impl SimulationPlan {
         if self.fault_ms_max <= 3000 && dice.one_in(12) {
             (self.producers, self.pause_ms, self.faulty_ms) = (12, 100, 6000);
             self.groups.iter_mut().for_each(|group| group.fails_one_in = 0);
+        }
+    }
+
+    /// Adds rare clients, faults and mistakes. Each has its odds, and a condition under which the guarantees hold.
+    fn draw_extras(&mut self, dice: &mut Random) {
+        use {BrokerTopology::*, Fault::*, Feature::*};
+        let lacks = |faults: &[Fault]| !faults.iter().any(|it| self.faults.contains(it));
+        let is_pair = matches!(self.brokers, Pair | AsyncPair);
+        let keeps_copies = lacks(&[FileDamage, CopyLost, PromotedByHand, CopyRestored]);
+        let keeps_files = ![ObjectStore, FilesExpire, ExpiredStart].iter().any(|it| self.has(*it));
+        let features = [
+            // A drain waits for the tenant's groups, and only an operator heals its queues.
+            (Tenant, 2, lacks(&[DrainUndone, FileDamage])),
+            (LastCopy, 3, true),
+            (AnyPathFails, 3, true),
+            (ConfigWritesFail, 4, is_pair),
+            (RemoteEscape, 1, self.brokers == ActingPair && lacks(&[DrainUndone])),
+            (RemovedMemberRuns, 1, !lacks(&[MemberReplaced])),
+            (NeedlessKeys, 8, true),
+        ];
+        let faults = [
+            (FileLost, 2, keeps_copies && keeps_files && !self.has_group(ConsumeMode::LightQueue)),
+            (ServerDiskFails, 4, true),
+            (StoreMoved, 6, true),
+            (MasterDiskReplaced, 3, is_pair && keeps_copies && keeps_files),
+            (VoterGivenUp, 4, self.brokers == Group && keeps_copies && lacks(&[MemberReplaced])),
+            (PasswordChanged, 10, !self.tables.contains(&MetadataTable::Users)),
+        ];
+        self.features.extend(features.iter().filter(|it| dice.one_in(it.1) && it.2).map(|it| it.0));
+        self.faults.extend(faults.iter().filter(|it| dice.one_in(it.1) && it.2).map(|it| it.0));
+        if self.has(Tenant) || self.faults.contains(&MasterDiskReplaced) {
+            self.faults.retain(|fault| *fault != FileLost);
+        }
+        self.features.extend(self.faults.contains(&FileLost).then_some(Bulk));
+        self.faults.extend(self.has(AnyPathFails).then_some(CallsFail));
+        self.faults.extend(self.has(ConfigWritesFail).then_some(LeadMoves));
+        if self.faults.contains(&VoterGivenUp) {
+            self.remove(CrashesInRecovery);
         }
     }
 
@@ -643,7 +718,9 @@ impl SimulationPlan {
             self.flush == FlushMode::Sync && self.planted != Some(InjectedBug::AnswersBeforeFlush);
         let flush = if is_sync { "SYNC_FLUSH" } else { "ASYNC_FLUSH" };
         let acts = self.brokers == BrokerTopology::ActingPair;
-        let users = if self.tables.contains(&MetadataTable::Users) { AUTH_CONF } else { "" };
+        let has_users = self.tables.contains(&MetadataTable::Users)
+            || self.faults.contains(&Fault::PasswordChanged);
+        let users = if has_users { AUTH_CONF } else { "" };
         let (refresh_ms, light) =
             (self.route_refresh_ms() * 7 / 6, self.has_group(ConsumeMode::LightQueue));
         let mut keys = format!(
@@ -658,6 +735,12 @@ impl SimulationPlan {
         if self.has(Feature::FilesExpire) {
             keys += &format!("protectUnconsumedData=true {ZERO_RETENTION_CONF} ");
         }
+        let extras = [
+            (Feature::Tenant, TENANT_CONF),
+            (Feature::RemoteEscape, "enableRemoteEscape=true "),
+            (Feature::NeedlessKeys, "fetchNamesrvAddrByAddressServer=true "),
+        ];
+        keys.extend(extras.iter().filter(|it| self.has(it.0)).map(|it| it.1));
         format!("{}{users}{DELAY_LEVELS_KEY}{}", keys.replace(' ', "\n"), self.conf)
     }
 }

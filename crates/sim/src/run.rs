@@ -11,11 +11,11 @@ use crate::client::auditor;
 use crate::cluster::Cluster;
 use crate::faults::FaultInjector;
 use crate::history::History;
-use crate::logs;
 use crate::plan::{Feature, SimulationPlan};
 use crate::planted::InjectedBug;
 use crate::tiered::BackupCheck;
 use crate::world::OPERATOR_TASK_OWNER;
+use crate::{last_copy, logs};
 
 /// Milliseconds after the last fault within which a producer must succeed. It may need a new route.
 const RECOVERY_TIMEOUT_MS: i64 = 120_000;
@@ -62,6 +62,12 @@ fn run_and_check(cluster: &Rc<Cluster>) -> Vec<Violation> {
     if let Some(Err(why)) = backup.filter(|_| is_whole).map(BackupCheck::finish) {
         violations.push(Anomaly::FailedCommand.at(history.now(), why));
         violations.sort_by_key(|violation| violation.anomaly);
+    }
+    if violations.is_empty()
+        && cluster.plan.has(Feature::LastCopy)
+        && let Err(why) = last_copy::check(cluster)
+    {
+        violations.push(Anomaly::NoRecovery.at(history.now(), format!("the last copy: {why:#}")));
     }
     cluster.end();
     violations

@@ -38,6 +38,8 @@ pub(crate) struct ConfigFile {
     pub text: RefCell<String>,
     /// Called after the server has changed the file.
     pub on_change: Box<dyn Fn(&str)>,
+    /// Some of the server's writes fail.
+    pub is_flaky: Cell<bool>,
 }
 
 /// The state of one process's runtime.
@@ -401,6 +403,9 @@ impl OperatingSystem for SimRuntime {
     fn save_settings(&self, settings: &Settings) -> io::Result<()> {
         if !self.process.is_alive() {
             return Err(io::Error::other("machine is down"));
+        }
+        if self.file.is_flaky.get() && self.world().one_in(3) {
+            return Err(io::ErrorKind::StorageFull.into());
         }
         let text = properties::edit(self.file.text.borrow().as_bytes(), settings.changes());
         (self.file.on_change)(&text);

@@ -110,6 +110,8 @@ impl Servers {
             let name = format!("name server {nth}");
             let conf = if plan.brokers == BrokerTopology::ActingPair {
                 "supportActingMaster=true"
+            } else if plan.has(Feature::NeedlessKeys) {
+                "externalListenPort=9877"
             } else {
                 ""
             };

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use send_wrapper::SendWrapper;
 use skua_protocol::blocking::as_deadline_thread;
 use skua_protocol::service::{BoxFuture, ConnectionId, Peer, PeerError, Service, ServiceOutcome};
-use skua_protocol::{Command, RequestCode};
+use skua_protocol::{Command, RequestCode, ResponseCode};
 use tokio::sync::watch;
 
 use crate::bucket::ObjectStores;
@@ -166,6 +166,10 @@ impl ListenerRegistry {
     }
 }
 
+/// A client does not answer a reply with the first body, and refuses one with the second.
+pub(crate) const IGNORED_REPLY: &str = "ignored";
+pub(crate) const REFUSED_REPLY: &str = "refused";
+
 /// A client as a server sees it.
 struct SimPeer {
     counter: std::sync::OnceLock<Arc<()>>,
@@ -196,10 +200,16 @@ impl Peer for SimPeer {
         self.socket.upgrade().map(|socket| socket.send((None, request))).is_some()
     }
 
-    /// Clients accept replies, and answer no other request.
+    /// Clients answer replies, but no other request.
     fn call(&self, request: Command, timeout_ms: u64) -> BoxFuture<Result<Command, PeerError>> {
         let is_reply = request.code == RequestCode::PushReplyMessageToClient as i32;
-        let answer = (is_reply && self.notify(request)).then(Command::success);
+        let code = if request.body == REFUSED_REPLY {
+            ResponseCode::SystemError
+        } else {
+            ResponseCode::Success
+        };
+        let is_answered = is_reply && request.body != IGNORED_REPLY && self.notify(request);
+        let answer = is_answered.then(|| Command::response(code));
         Box::pin(std::future::ready(answer.ok_or(PeerError::Timeout(timeout_ms))))
     }
 

@@ -8,7 +8,7 @@ use skua_checker::{EventKind, MessageId, Position};
 use skua_protocol::record::Message;
 use skua_protocol::{RequestCode, ResponseCode, json};
 
-use super::{Client, TIMEOUT_MS};
+use super::{Client, TIMEOUT_MS, tenant};
 use crate::cluster::Cluster;
 use crate::machine::Machine;
 use crate::plan::{ConsumeMode, Feature};
@@ -53,7 +53,12 @@ async fn read_queue(
 pub(crate) async fn read_all(cluster: Rc<Cluster>) -> Option<Vec<EventKind>> {
     let mut reads = Vec::new();
     let master = cluster.master()?;
-    for (topic, queues) in &cluster.plan.topics {
+    let mut topics = cluster.plan.topics.clone();
+    // No group protects the tenant's messages from expiry.
+    if cluster.plan.has(Feature::Tenant) && !cluster.plan.has(Feature::FilesExpire) {
+        topics.extend(tenant::CHECKED_TOPICS.map(|topic| (topic.to_owned(), 1)));
+    }
+    for (topic, queues) in &topics {
         let mut messages = Vec::new();
         for machine in cluster.servers.brokers() {
             for queue in 0..*queues {

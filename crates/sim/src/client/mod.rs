@@ -11,6 +11,7 @@ pub(crate) mod producer;
 pub(crate) mod push;
 pub(crate) mod reply;
 pub(crate) mod tables;
+pub(crate) mod tenant;
 pub(crate) mod witness;
 
 use std::rc::Rc;

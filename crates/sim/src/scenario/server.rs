@@ -192,7 +192,12 @@ impl Server {
 
     /// Makes all reads below a path fail for `ms` milliseconds.
     pub fn fail_reads(&self, below: &'static str, ms: i64) {
-        let fault = CallFault { calls: FailingCalls::Reads, below, one_in: 1, dice: Random(0) };
+        let fault = CallFault {
+            calls: FailingCalls::Reads,
+            below: below.into(),
+            one_in: 1,
+            dice: Random(0),
+        };
         let machine = self.machine.clone();
         self.sim.spawn(async move { machine.fail_calls(fault, ms).await });
         self.sim.sleep(1);
