@@ -1,7 +1,7 @@
 //! The one verdict about lost writes, for all modes.
 //!
 //! The end of a process loses nothing, because the kernel keeps its writes. They can be lost only
-//! together with the page cache: in a boot, in a new mount, in a disk error, or in a copy of a running
+//! together with the page cache: in a boot, in a new mount, in a failed sync, or in a copy of a running
 //! store. So each run records which page cache it writes to, and the next start compares.
 //!
 //! The file `lastRun` has one line: its format, the [id of the page cache](crate::runtime::OperatingSystem::page_cache_id),
@@ -83,7 +83,7 @@ pub(crate) struct RunFacts {
     /// The present page cache of the store's folders; `None` if the system cannot tell.
     pub page_cache: Option<String>,
     pub was_killed: bool,
-    pub has_disk_failed: bool,
+    pub has_sync_failed: bool,
     /// The length of the shortest file of the commit log that is not empty.
     pub shortest_log_file: Option<u64>,
 }
@@ -100,21 +100,21 @@ pub(crate) struct Judgement {
 }
 
 impl RunFacts {
-    pub(crate) fn read(runtime: &Runtime, store: &StoreOptions) -> Self {
+    pub(crate) fn read(runtime: &Runtime, store: &StoreOptions) -> DiskResult<Self> {
         let (disk, path) = (runtime.disk(), store.root.join(LAST_RUN_FILE));
         let folders = [&store.root, &store.commit_log].into_iter().chain(&store.commit_log_more);
         let caches: Option<BTreeSet<_>> =
             folders.clone().map(|folder| runtime.system().page_cache_id(folder)).collect();
         let files = folders.skip(1).flat_map(|folder| disk.list(folder).unwrap_or_default());
         let log_files = files.filter(|file| file.len > 0 && file.name.parse::<u64>().is_ok());
-        Self {
+        Ok(Self {
             shortest_log_file: log_files.map(|file| file.len).min(),
-            record: disk.read_text(&path).unwrap_or_else(|_| Some(String::new())),
+            record: disk.read_text(&path)?,
             identity: disk.identity(&path).unwrap_or(0),
             page_cache: caches.map(|ids| Vec::from_iter(ids).join("+")),
             was_killed: disk.exists(&store.root.join("abort")),
-            has_disk_failed: disk.exists(&store.root.join("disk-failed")),
-        }
+            has_sync_failed: skua_store::has_failed_sync(&**disk, &store.root)?,
+        })
     }
 
     pub(crate) fn judge(&self) -> Judgement {
@@ -124,7 +124,7 @@ impl RunFacts {
             cause,
         };
         let no_loss = |verdict, cause| Judgement { lost: LostWrites::None, verdict, cause };
-        let was_stopped = !self.was_killed && !self.has_disk_failed;
+        let was_stopped = !self.was_killed && !self.has_sync_failed;
         let words = match &self.record {
             None if was_stopped => return no_loss(Verdict::Complete, "none is recorded"),
             None => return loss("a crash, and the file lastRun is missing"),
@@ -145,7 +145,7 @@ impl RunFacts {
         }
         let cause = match &self.page_cache {
             _ if is_copy => "the store is a copy of one that was not stopped",
-            _ if self.has_disk_failed => "a disk error",
+            _ if self.has_sync_failed => "a failed sync",
             Some(now) if now == page_cache => return no_loss(earlier, "a crash of the process"),
             Some(_) => "a crash, and then a boot or a new mount",
             None => "a crash, and this system does not show whether the mount is new",
@@ -281,7 +281,7 @@ mod tests {
                 identity: 7,
                 page_cache: (!end.contains("blind")).then(|| "cache".to_owned()),
                 was_killed: end.contains("killed"),
-                has_disk_failed: end.contains("failed"),
+                has_sync_failed: end.contains("failed"),
                 shortest_log_file: None,
             };
             let judged = facts.judge();

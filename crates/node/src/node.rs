@@ -572,7 +572,7 @@ async fn open_store(
     let name_servers = NameServers::start(runtime, &settings.broker).await?;
     let copies =
         RepairPeers::of_broker(runtime, settings, &name_servers, address, replica_set.clone());
-    let run = RunFacts::read(runtime, &options);
+    let run = RunFacts::read(runtime, &options).with_context(cannot_open)?;
     if let Some(group) = &mut group {
         group.lost_writes = run.judge().lost;
     }

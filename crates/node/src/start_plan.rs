@@ -155,7 +155,7 @@ mod tests {
                 identity: has("copy").into(),
                 page_cache: Some(if has("boot") { "new" } else { "cache" }.to_owned()),
                 was_killed: has("abort"),
-                has_disk_failed: has("disk-failed"),
+                has_sync_failed: has("disk-failed"),
                 shortest_log_file: Some(if has("short") { 1 } else { 100 }),
             },
             is_log_empty: has("empty"),

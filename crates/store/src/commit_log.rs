@@ -380,7 +380,8 @@ impl CommitLog {
         let dir = self.folders.choose(base, self.file_size);
         let path = dir.join(format!("{base:020}"));
         let file = self.disk.create(&path, self.file_size, FileAllocation::Reserved)?;
-        self.disk.sync_dir(dir)?;
+        // The next try must be able to create the file again.
+        self.disk.sync_dir(dir).inspect_err(|_| drop(self.disk.remove(&path)))?;
         self.handles.insert(FileKey { owner: LOG_OWNER_ID, base }, file);
         write_lock(&self.files).push(base);
         self.save_extent()

@@ -31,7 +31,8 @@ pub(crate) struct LogEnd {
     pub shows_unflushed: bool,
     /// Path of the file that exists from a disk error until everything is durable again.
     pub failed_path: PathBuf,
-    failure_noted: Mutex<bool>,
+    /// Whether that file names a failed sync; `None` before the first error.
+    failure_noted: Mutex<Option<bool>>,
     /// Held during a flush of the log.
     flushing: Mutex<()>,
     /// Wakes the dispatch thread when readers may see more.
@@ -146,18 +147,22 @@ impl LogEnd {
 
     /// Stops all writes after a disk error. Everyone who waits for a flush gets the error.
     pub(crate) fn fail(&self, cause: DiskError) -> FatalStoreError {
-        // Not a `Once`, because the simulation can wait only for locks.
-        let mut is_noted = lock(&self.failure_noted);
-        if !std::mem::replace(&mut *is_noted, true) {
+        let (mut noted, is_sync) = (lock(&self.failure_noted), cause.is_of_sync());
+        // A failed sync of an earlier run must stay in the file, too.
+        if *noted < Some(is_sync)
+            && (is_sync || !block_in_place(|| self.disk.exists(&self.failed_path)))
+        {
+            *noted = Some(is_sync);
+            let content = if is_sync { &[] } else { crate::next_start::NO_SYNC_FAILED_TEXT };
             // If this file cannot be written either, nothing more can be done here.
             block_in_place(|| {
-                let _ = self.disk.write_whole(&self.failed_path, b"");
+                let _ = self.disk.write_whole(&self.failed_path, content);
                 if let Some(dir) = self.failed_path.parent() {
                     let _ = self.disk.sync_dir(dir);
                 }
             });
         }
-        drop(is_noted);
+        drop(noted);
         let failure = self.log.fail(cause);
         self.mark.end(FlushError::Failed(failure.clone()));
         failure

@@ -9,6 +9,11 @@ pub const LAST_RUN_FILE: &str = "lastRun";
 /// If this file is in `config/`, the next start takes the tables from there and not from the log.
 pub const USE_FILES_MARKER: &str = "useFiles";
 
+/// This file exists from a disk error until everything is durable again. Java does not know it.
+pub(crate) const DISK_FAILED_FILE: &str = "disk-failed";
+/// Its content if no sync has failed. Any other content is safe, because a bad disk may not take this.
+pub(crate) const NO_SYNC_FAILED_TEXT: &[u8] = b"no sync failed\n";
+
 const RESTORED_MARKER_TEXT: &[u8] = b"restored\n";
 
 /// Makes the next start assume that records are lost. The broker must not be running.
@@ -20,4 +25,9 @@ pub fn note_possible_loss(disk: &dyn Disk, root: &Path) -> DiskResult<()> {
 pub fn has_noted_loss(disk: &dyn Disk, root: &Path) -> bool {
     disk.read_whole(&root.join(LAST_RUN_FILE))
         .is_ok_and(|content| content.as_deref() == Some(RESTORED_MARKER_TEXT))
+}
+
+/// Whether a sync has failed in the last run. Other failed calls lose no earlier write.
+pub fn has_failed_sync(disk: &dyn Disk, root: &Path) -> DiskResult<bool> {
+    Ok(disk.read_whole(&root.join(DISK_FAILED_FILE))?.is_some_and(|it| it != NO_SYNC_FAILED_TEXT))
 }

@@ -19,7 +19,6 @@ mod walk;
 pub(crate) mod watermark;
 
 use std::ops::Range;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::task::Context;
@@ -190,7 +189,8 @@ impl Store {
         let prepared = MigrationSnapshot::take(&*disk, &options)?;
 
         let abort = AbortFile::new(Arc::clone(&disk), &options.root);
-        let has_failed = disk.read_whole(&disk_failed_path(&options))?.is_some();
+        let failed_path = options.root.join(crate::next_start::DISK_FAILED_FILE);
+        let has_failed = disk.read_whole(&failed_path)?.is_some();
         let last_run = match (abort.create()?, has_failed) {
             (_, true) => LastShutdown::DiskFailed,
             (true, false) => LastShutdown::Killed,
@@ -263,7 +263,6 @@ impl Store {
         let index = options.index.map(open_index).transpose()?;
         dispatcher.keys = index.is_some().then(PendingIndexKeys::default);
 
-        let failed_path = disk_failed_path(&options);
         let shows_unflushed = options.shows_unflushed;
         let end =
             LogEnd::new(disk.clone(), log.clone(), watermark.clone(), shows_unflushed, failed_path);
@@ -792,9 +791,4 @@ impl Store {
 
 fn until(next: Millis, now: Millis) -> Duration {
     Duration::from_millis(next.since(now).max(0) as u64)
-}
-
-/// This file exists from a disk error until everything is durable again. Java does not know it.
-fn disk_failed_path(options: &StoreOptions) -> PathBuf {
-    options.root.join("disk-failed")
 }

@@ -45,7 +45,7 @@ impl ControllerNode {
             )
         };
         check_start(&options, &**runtime.disk()).with_context(cannot_open)?;
-        if crate::last_run::RunFacts::read(runtime, &options).was_killed {
+        if crate::last_run::RunFacts::read(runtime, &options)?.was_killed {
             // A controller syncs before each answer, so the kind of the crash does not matter.
             group.lost_writes = skua_raft::LostWrites::Unacknowledged;
         }

@@ -192,12 +192,16 @@ impl Server {
 
     /// Makes all reads below a path fail for `ms` milliseconds.
     pub fn fail_reads(&self, below: &'static str, ms: i64) {
-        let fault = CallFault {
-            calls: FailingCalls::Reads,
-            below: below.into(),
-            one_in: 1,
-            dice: Random(0),
-        };
+        self.fail_calls(FailingCalls::Reads, below, ms);
+    }
+
+    /// Like [`fail_reads`](Self::fail_reads), for writes. A broker whose store stops is restarted then.
+    pub fn fail_writes(&self, below: &'static str, ms: i64) {
+        self.fail_calls(FailingCalls::Writes, below, ms);
+    }
+
+    fn fail_calls(&self, calls: FailingCalls, below: &'static str, ms: i64) {
+        let fault = CallFault { calls, below: below.into(), one_in: 1, dice: Random(0) };
         let machine = self.machine.clone();
         self.sim.spawn(async move { machine.fail_calls(fault, ms).await });
         self.sim.sleep(1);

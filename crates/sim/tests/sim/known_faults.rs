@@ -61,15 +61,6 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         matches: |it| it.says("Degraded(Archived): the log is not copied"),
     },
     KnownFault {
-        name: "a failed write causes a pause",
-        seed: Some(7360),
-        anomalies: &[NeedlessPause],
-        matches: |it| {
-            it.logged(EVER, 0, "Input/output error")
-                && it.logged(EVER, 0, "the disk failed in the last run")
-        },
-    },
-    KnownFault {
         name: "a slave cannot follow a master that was restored to before its first file",
         seed: Some(761),
         anomalies: OUTAGE,
@@ -87,12 +78,6 @@ const KNOWN_FAULTS: &[KnownFault] = &[
                 it.plan.groups.iter().filter(|group| group.mode == ConsumeMode::OwnOffsets);
             own.any(|group| { let wait = format!("group {} has not consumed", group.name); it.has(EVER, 0, |what| matches!(what, EventKind::Note(text) if text.contains("Undoing") && text.contains(&wait))) })
         },
-    },
-    KnownFault {
-        name: "the store stops because its next log file exists after a failed call",
-        seed: None,
-        anomalies: &[NeedlessPause],
-        matches: |it| it.logged(EVER, 0, "entity already exists"),
     },
     KnownFault {
         name: "replication stops at damage that has no checksum",

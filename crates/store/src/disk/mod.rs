@@ -80,6 +80,11 @@ impl DiskError {
         self.cause.kind() == io::ErrorKind::WouldBlock
     }
 
+    /// Returns true if a sync has failed. The kernel may then drop writes that had succeeded.
+    pub(crate) fn is_of_sync(&self) -> bool {
+        self.call.starts_with("sync") && !self.wants_descriptors()
+    }
+
     pub(crate) fn is_not_found(&self) -> bool {
         self.cause.kind() == io::ErrorKind::NotFound
     }

@@ -290,6 +290,19 @@ fn a_replaced_master_serves_again_only_as_its_error_says() {
 }
 
 #[test]
+fn a_failed_write_pauses_nobody() {
+    scenario(|sim| {
+        let broker = sim.broker("");
+        let sent = send(&broker, "old", 3);
+        broker.fail_writes("/store/consumequeue", 70_000);
+        broker.send("other");
+        sim.within(80_000, "a restart", || broker.logged("the disk failed in the last run") > 0);
+        broker.wait_send("other");
+        assert_eq!((broker.bodies(TOPIC), broker.logged(PAUSE)), (sent, 0));
+    });
+}
+
+#[test]
 fn a_handover_pauses_nobody() {
     scenario(|sim| {
         let [master, slave] = sim.pair("ASYNC_MASTER", "");
