@@ -101,7 +101,8 @@ fn faulty_servers<'a>(faults: &Faults<'a>, time: Interval) -> Option<BTreeSet<&'
         return None;
     }
     // An `ASYNC_MASTER` does not need its slave, unless the roles are in doubt after another fault.
-    let lately = Interval(time.0 - SETTLE_MS, time.1);
+    // After lost writes, it also waits for the slave.
+    let lately = Interval(time.0 - SETTLE_MS - config.replica_wait_ms, time.1);
     let is_slave_down = |it: &Fault<'_>| {
         matches!(it.kind, FaultKind::Stopping | FaultKind::Down(_))
             && config.is_broker(it.machine)

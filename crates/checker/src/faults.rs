@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use crate::guarantees::{
-    FLUSH_LATENESS_MS_MAX, Failure, PROGRESS_DELAY_MS_MAX, Repeat, SETTLE_MS,
-    SLAVE_QUERY_TIMEOUT_MS,
+    CHECKSUM_DELAY_MS_MAX, FLUSH_LATENESS_MS_MAX, Failure, PROGRESS_DELAY_MS_MAX, Repeat,
+    SETTLE_MS, SLAVE_QUERY_TIMEOUT_MS,
 };
 use crate::{
     ClusterConfig, DamagedData, Event, EventKind, Impairment, Interval, Mode, Operation,
@@ -266,6 +266,20 @@ impl<'a> Faults<'a> {
         let others = self.during(Interval(write.0, until)).map(move |fault| match fault.kind {
             FaultKind::Restored { lacks_since: Some(since) } if since <= write.1 => {
                 Failure::Restore
+            }
+            FaultKind::Damaged(DamagedData::CommitLog)
+                if fault.time.0 <= write.1 + CHECKSUM_DELAY_MS_MAX
+                    && !self.is_slave(fault.machine, write)
+                    && self
+                        .next_start(fault.machine, fault.time.0)
+                        .is_some_and(|at| at <= until)
+                    && !self.can_ask_replicas(
+                        fault.machine,
+                        fault.time.0,
+                        self.config.replica_wait_ms,
+                    ) =>
+            {
+                Failure::DamagedEnd
             }
             FaultKind::StoreLost => Failure::ReplicaDisk,
             FaultKind::Impaired(Impairment::DiskFull) => Failure::FullDisk,

@@ -49,6 +49,8 @@ pub(crate) enum Failure {
     /// Without this file, a broker cannot know which failure it has had. A master that finds its log
     /// shorter than that of its slave cannot know either.
     DamagedLastRun,
+    /// The end of a master's log is damaged, and the master cannot ask its slave.
+    DamagedEnd,
     /// A broker loses its page cache, and the mode can use another copy.
     PowerOfOne,
     /// All copies that the mode can use lose their page cache.
@@ -66,6 +68,8 @@ pub(crate) enum Loss {
     None,
     /// Writes that were not flushed. `SYNC_FLUSH` has none.
     Unflushed,
+    /// Writes that had no checksum yet.
+    Unchecked,
     /// Writes that the new master had not copied.
     Uncopied,
     /// Writes after the copy of the store was made.
@@ -111,6 +115,8 @@ const EVERY_MODE: &[Guarantee] = {
 
 /// The thread that flushes may run this much later than its interval says.
 pub(crate) const FLUSH_LATENESS_MS_MAX: i64 = 50;
+/// New bytes of a replicated log have their checksums after this time.
+pub(crate) const CHECKSUM_DELAY_MS_MAX: i64 = 3000;
 /// A broker that starts after a power failure needs this long without a fault to ask its replicas.
 pub(crate) const SLAVE_QUERY_TIMEOUT_MS: i64 = 5000;
 /// A broker stores a due message twice only if a fault comes within this time after the first copy.
@@ -130,6 +136,7 @@ impl Mode {
         use {Failure::*, Repeat::*};
         const RESTORE: Guarantee = (Restore, "an older copy of the store is restored", Loss::SinceBackup, Pause::Yes, &[Due, Forgotten]);
         const SLAVE_DISK: Guarantee = (ReplicaDisk, "slave's disk lost", Loss::None, Pause::No, &[]);
+        const DAMAGED_END: Guarantee = (DamagedEnd, "the master's last log file is cut, and the slave does not answer in time (4)", Loss::Unchecked, Pause::Yes, &[Due, Forgotten]);
         const BY_HAND: &str = "the master is lost, and you promote the slave";
         match self {
             Self::Single => &[
@@ -140,6 +147,7 @@ impl Mode {
                 (PowerOfOne, "power failure of the slave", Loss::None, Pause::No, &[]),
                 (PowerOfAll, "power failure of the master", Loss::Unflushed, Pause::WithAsyncFlush, &[Due, Forgotten]),
                 SLAVE_DISK,
+                DAMAGED_END,
                 (Failover, BY_HAND, Loss::Uncopied, Pause::Yes, &[Due, Forgotten]),
                 RESTORE,
             ],
@@ -147,6 +155,7 @@ impl Mode {
                 (PowerOfOne, "power failure of one (3)", Loss::None, Pause::WithAsyncFlush, &[Due]),
                 (PowerOfAll, "power failure of both, or the slave does not answer in time at the master's next start (4)", Loss::Unflushed, Pause::WithAsyncFlush, &[Due, Forgotten]),
                 SLAVE_DISK,
+                DAMAGED_END,
                 (Failover, BY_HAND, Loss::None, Pause::Yes, &[Due]),
                 RESTORE,
             ],
@@ -192,7 +201,7 @@ impl ClusterConfig {
         match self.guarantee(failure).0 {
             Loss::None => false,
             Loss::Unflushed => !self.is_sync_flush,
-            Loss::Uncopied | Loss::SinceBackup | Loss::Waiting => true,
+            Loss::Unchecked | Loss::Uncopied | Loss::SinceBackup | Loss::Waiting => true,
         }
     }
 
@@ -268,6 +277,7 @@ mod tests {
                 let loss = match loss {
                     Loss::None => "none",
                     Loss::Unflushed => "the last 500 ms (1); none with `SYNC_FLUSH`",
+                    Loss::Unchecked => "the last 3 s",
                     Loss::Uncopied => "those that the new master did not have yet",
                     Loss::SinceBackup => "those after the copy, if no other broker has them",
                     Loss::Waiting => "delayed messages and timers that still wait",

@@ -34,7 +34,7 @@ use crate::registration::{self, Registrar, RegistrationStatus};
 use crate::repair_peers::RepairPeers;
 use crate::replica_set::ReplicaSet;
 use crate::replication::from_slaves::{SLAVE_CONNECT_TIMEOUT_MS, SlaveDiscovery, SlaveFacts};
-use crate::replication::{EpochLog, MasterStart, Replication, slave_hosts};
+use crate::replication::{EpochLog, MasterStart, Replication};
 use crate::role::{Promotion, RoleChanger};
 use crate::role_requests;
 use crate::routes::RouteCache;
@@ -236,9 +236,6 @@ impl BrokerNode {
             tiered.clone(),
         );
         if plan.first_step == FirstStep::Lead {
-            if facts.slaves.noted > Some(0) {
-                slave_hosts::forget(runtime, root);
-            }
             let promotion = Promotion {
                 epoch,
                 succession: role.last_run.succession(),
@@ -523,14 +520,14 @@ impl OpenedStore {
         let role = ConfiguredRole::of(settings);
         let (mut slaves, mut epochs) = (SlaveFacts::default(), PeerEpochs::default());
         if let Some(set) = self.replica_set.as_ref().filter(|_| role == ConfiguredRole::Master) {
-            let was_in_pair = slave_hosts::noted(runtime, root).is_some()
-                || self.run.judge().verdict == Verdict::Slave;
+            let noted = self.copies.count();
+            let was_in_pair = noted.is_some() || self.run.judge().verdict == Verdict::Slave;
             let ask_epochs = async {
                 let others = if was_in_pair { self.slaves.other_brokers().await } else { None };
                 PeerEpochs::ask(&self.client, set, &others.unwrap_or_default()).await
             };
             (slaves, epochs) =
-                tokio::join!(biased; self.slaves.read_facts(store, root), ask_epochs);
+                tokio::join!(biased; self.slaves.read_facts(store, noted), ask_epochs);
         }
         StartFacts {
             role,

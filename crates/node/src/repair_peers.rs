@@ -17,6 +17,7 @@ use skua_protocol::request::ReadLog;
 use skua_protocol::sync::lock;
 use skua_protocol::{PhysicalOffset, ReplicaSetId, ResponseCode};
 use skua_remoting::CallError;
+use skua_store::disk::{DiskResult, FileAllocation};
 use skua_store::{RepairSource, ReplicaFetchResult, Store, StoreOptions};
 
 use crate::elector::raft::RaftAdmin;
@@ -29,7 +30,7 @@ use crate::replication::peer_log::survey;
 use crate::runtime::{Instant, RpcClient, Runtime};
 
 /// The file in the store's root that lists the other brokers, because name servers forget a broker
-/// while it is away.
+/// while it is away. It exists before a slave gets its first record.
 const MEMBERS_FILE: &str = "members";
 /// A broker that no name server has listed for this long no longer counts as a copy.
 const MEMBER_TTL: Duration = Duration::from_secs(24 * 3600);
@@ -55,6 +56,15 @@ fn members_file(settings: &Settings) -> PathBuf {
 pub(crate) fn saved_members(runtime: &Runtime, settings: &Settings) -> String {
     let saved = block_in_place(|| runtime.disk().read_text(&members_file(settings)));
     saved.ok().flatten().unwrap_or_default()
+}
+
+/// Records that another broker copies this log, so that each later start asks for it. Waits for the disk.
+pub(crate) fn note_copy(runtime: &Runtime, settings: &Settings) -> DiskResult<()> {
+    let (disk, path) = (runtime.disk(), members_file(settings));
+    if !disk.exists(&path) {
+        disk.create(&path, 0, FileAllocation::Sparse)?;
+    }
+    disk.sync_dir(settings.store.store_path_root_dir.as_ref())
 }
 
 /// The other brokers that have a copy of the log.
@@ -115,6 +125,13 @@ impl RepairPeers {
     /// The addresses of the other brokers, as far as they are known without a question.
     pub(crate) fn addresses(&self) -> Vec<String> {
         lock(&self.members).keys().cloned().collect()
+    }
+
+    /// The number of the other brokers; `None` if this log was never copied.
+    pub(crate) fn count(&self) -> Option<usize> {
+        let path = members_file(&self.own.as_ref()?.settings);
+        block_in_place(|| self.runtime.disk().exists(&path))
+            .then(|| lock(&self.members).len().max(1))
     }
 
     /// Adds each master that this broker follows, because name servers drop a master at its handover.

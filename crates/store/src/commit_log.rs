@@ -504,6 +504,12 @@ pub(crate) fn log_file_size(
     Ok(value)
 }
 
+/// Returns false if a file of the log is missing or has a wrong length.
+pub(crate) fn has_whole_files(options: &StoreOptions, disk: &dyn Disk) -> Result<bool, OpenError> {
+    let listed = CommitLogFolders::new(options).list(disk, base_of)?;
+    Ok(check_log_files(&listed, log_file_size(options, disk, &listed)?).is_ok())
+}
+
 /// Returns the first offsets of the listed files, without an empty last one. Fails if a file is
 /// missing or has a wrong length.
 pub(crate) fn check_log_files(

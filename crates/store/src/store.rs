@@ -208,7 +208,10 @@ impl Store {
             Err(cause) if !cause.is_temporary() => return Err(cause.into()),
             _ => {}
         }
-        checkpoint.remove_stale_checksums(&*disk, &options.root)?;
+        // A damaged checkpoint can look like Java's, but Java does not run on a log that needs healing.
+        if lock_file.was_held_by_other() || crate::commit_log::has_whole_files(&options, &*disk)? {
+            checkpoint.remove_stale_checksums(&*disk, &options.root)?;
+        }
         let handles = Arc::new(FileHandleCache::new(Arc::clone(&disk), options.open_files));
         let log = Arc::new(CommitLog::open(&options, Arc::clone(&disk), Arc::clone(&handles))?);
         log.save_extent()?;

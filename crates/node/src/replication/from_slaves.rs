@@ -12,10 +12,10 @@
 //! would get those messages any more. The master takes no requests until an operator decides: either
 //! the slave becomes the master, which is quick, or this store is filled from the slave, which may
 //! take long. The master learns of such a slave from the name servers, which also remember a slave
-//! that is away (`had_slaves.rs`). So an empty master serves only after a name server has answered.
+//! that is away. So an empty master serves only after a name server has answered.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,13 +33,13 @@ use skua_protocol::{Command, PhysicalOffset, ReplicaSetId, ResponseCode, json};
 use skua_store::Store;
 use tokio::sync::watch;
 
-use super::had_slaves::HadSlavesMarker;
 use super::link::DisconnectReason;
 use super::peer_log::survey;
 use super::slave::SlaveReplicator;
-use super::{ReplicationState, slave_hosts, tables};
+use super::{ReplicationState, tables};
 use crate::known_master::KnownMaster;
 use crate::last_run::Verdict;
+use crate::name_server_entry::NameServerEntry;
 use crate::name_servers::NameServers;
 use crate::replica_set::id_at;
 use crate::role::Promotion;
@@ -85,7 +85,7 @@ pub(crate) enum MissingLog {
 pub(crate) struct SlaveFacts {
     /// An operator has created the file `filling`.
     pub is_filling: bool,
-    /// The slaves that may have had unflushed records; `None` if this master never had a slave.
+    /// The number of brokers in the file `members`; `None` if this master never had a slave.
     pub noted: Option<usize>,
     /// For an empty store: whether the name servers know or remember a slave. `None` if none answers.
     pub are_known: Option<bool>,
@@ -98,7 +98,7 @@ impl SlaveFacts {
     pub(crate) fn missing_log(&self, is_empty: bool, verdict: Verdict) -> Option<MissingLog> {
         match (self.noted, self.are_known) {
             _ if self.is_filling => Some(MissingLog::Everything),
-            (Some(slaves @ 1..), _) if verdict == Verdict::MayHaveLost => {
+            (Some(slaves), _) if verdict == Verdict::MayHaveLost => {
                 Some(MissingLog::End { slaves })
             }
             (_, None) if is_empty => Some(MissingLog::Unknown),
@@ -118,7 +118,10 @@ pub(crate) struct SlaveDiscovery {
     broker_name: String,
     /// The address of this broker. Name servers may still list it as a slave.
     own_addr: String,
-    pub(super) had_slaves: HadSlavesMarker,
+    root: PathBuf,
+    /// Tells a master with an empty store that it has lost its disk. The value is `root`, so that
+    /// another installation with the same names does not count.
+    had_slaves: NameServerEntry,
 }
 
 impl SlaveDiscovery {
@@ -131,21 +134,28 @@ impl SlaveDiscovery {
     ) -> Self {
         let names = &settings.broker;
         let (cluster, broker_name) = (names.broker_cluster_name.clone(), names.broker_name.clone());
-        let had_slaves = HadSlavesMarker::new(client.clone(), namesrvs.clone(), settings);
-        let own_addr = own_addr.to_owned();
-        Self { runtime, client, namesrvs, cluster, broker_name, own_addr, had_slaves }
+        let had_slaves = NameServerEntry::new("hadSlaves", client.clone(), namesrvs.clone(), names);
+        let (own_addr, root) =
+            (own_addr.into(), PathBuf::from(&settings.store.store_path_root_dir));
+        Self { runtime, client, namesrvs, cluster, broker_name, own_addr, root, had_slaves }
+    }
+
+    /// Keeps the entry `hadSlaves` at all name servers. Never ends.
+    pub(super) async fn keep_had_slaves(self) {
+        self.had_slaves.keep(&self.runtime, &self.root.to_string_lossy()).await;
+    }
+
+    fn is_filling(&self) -> bool {
+        self.runtime.disk().exists(&self.root.join(FILL_MARKER_FILE))
     }
 
     /// Asks name servers only if the store is empty or has had slaves. The name servers get
     /// [`RPC_TIMEOUT_MS`] to answer, and the slaves the same time again.
-    pub(crate) async fn read_facts(&self, store: &Store, root: &Path) -> SlaveFacts {
-        let mut facts = SlaveFacts {
-            is_filling: self.runtime.disk().exists(&root.join(FILL_MARKER_FILE)),
-            noted: slave_hosts::noted(&self.runtime, root),
-            ..SlaveFacts::default()
-        };
+    pub(crate) async fn read_facts(&self, store: &Store, noted: Option<usize>) -> SlaveFacts {
+        let mut facts =
+            SlaveFacts { is_filling: self.is_filling(), noted, ..SlaveFacts::default() };
         if store.appended() == store.min_physical_offset() {
-            let (addrs, has_lost) = tokio::join!(self.addresses(), self.has_lost_store(root));
+            let (addrs, has_lost) = tokio::join!(self.addresses(), self.has_lost_store());
             facts.are_known = addrs.zip(has_lost).map(|(addrs, lost)| !addrs.is_empty() || lost);
         } else if facts.noted.is_some() {
             let addrs = self.addresses().await.unwrap_or_default();
@@ -167,11 +177,13 @@ impl SlaveDiscovery {
 
     /// Whether this store is new, although a master in its place has had a slave. `None` if no name
     /// server answers.
-    async fn has_lost_store(&self, root: &Path) -> Option<bool> {
-        if self.runtime.disk().exists(&root.join(crate::replica_set::REPLICA_SET_ID_FILE)) {
+    async fn has_lost_store(&self) -> Option<bool> {
+        if self.runtime.disk().exists(&self.root.join(crate::replica_set::REPLICA_SET_ID_FILE)) {
             return Some(false);
         }
-        self.had_slaves.is_recorded().await
+        let found = self.had_slaves.read().await;
+        let is_own = found.values.iter().any(|root| self.root == std::path::Path::new(root));
+        (is_own || !found.is_silent).then_some(is_own)
     }
 
     /// The ids and addresses of all other brokers of this name. `None` if no name server answers.
@@ -209,7 +221,6 @@ impl SlaveDiscovery {
 /// Fetches the missing records and then lets the broker serve. Sets `serves` to true when it does.
 pub(super) async fn run(
     shared: Arc<ReplicationState>,
-    slaves: SlaveDiscovery,
     lacks: MissingLog,
     epoch: Option<i64>,
     serves: Arc<watch::Sender<bool>>,
@@ -217,17 +228,9 @@ pub(super) async fn run(
     let runtime = &shared.runtime;
     let broker = shared.broker.clone();
     let before = shared.store.appended();
-    let root = PathBuf::from(&shared.settings.store.store_path_root_dir);
-    let must = runtime.disk().exists(&root.join(FILL_MARKER_FILE));
-    let asked = BTreeSet::new();
-    let mut completion = LogRecoveryFromSlaves {
-        shared: shared.clone(),
-        slaves,
-        lacks,
-        asked,
-        must,
-        root: root.clone(),
-    };
+    let (slaves, asked) = (&shared.slaves, BTreeSet::new());
+    let mut completion =
+        LogRecoveryFromSlaves { shared: &shared, slaves, lacks, asked, must: slaves.is_filling() };
     completion.take_all().await;
     let promotion = Promotion {
         epoch: epoch.or(Some(0)),
@@ -236,15 +239,8 @@ pub(super) async fn run(
         slaves_come_ms: (!completion.asked.is_empty()).then_some(SLAVE_CONNECT_TIMEOUT_MS),
     };
     let mut said = String::new();
-    loop {
-        let (own, root) = (runtime.clone(), root.clone());
-        let forget = move || {
-            // New slaves are recorded as soon as this broker leads.
-            slave_hosts::forget(&own, &root);
-            Ok(())
-        };
-        // This broker registers with the name servers as soon as it serves.
-        let Err(error) = shared.role.promote(promotion, forget).await else { break };
+    // This broker registers with the name servers as soon as it serves.
+    while let Err(error) = shared.role.promote(promotion, || Ok(())).await.map(drop) {
         let error = crate::text::with_causes(&error);
         if std::mem::replace(&mut said, error.clone()) != error {
             skua_coverage::error!(error, "this master cannot serve yet");
@@ -256,20 +252,19 @@ pub(super) async fn run(
     tracing::info!(from = before.0, to = shared.store.appended().0, "this master serves");
 }
 
-struct LogRecoveryFromSlaves {
-    shared: Arc<ReplicationState>,
-    slaves: SlaveDiscovery,
+struct LogRecoveryFromSlaves<'a> {
+    shared: &'a Arc<ReplicationState>,
+    slaves: &'a SlaveDiscovery,
     lacks: MissingLog,
     /// Slaves that have no more records to give.
     asked: BTreeSet<String>,
     /// True if a slave has messages while this store is empty or incomplete.
     must: bool,
-    root: PathBuf,
 }
 
-impl LogRecoveryFromSlaves {
+impl LogRecoveryFromSlaves<'_> {
     async fn take_all(&mut self) {
-        let runtime = &self.shared.runtime.clone();
+        let runtime = &self.shared.runtime;
         if self.lacks == MissingLog::Unknown {
             let Some(lacks) = self.wait_for_name_server().await else { return };
             self.lacks = lacks;
@@ -328,7 +323,7 @@ impl LogRecoveryFromSlaves {
             let is_done = self.asked.len() >= needed;
             let is_late = runtime.elapsed(began) > limit;
             if self.lacks == MissingLog::Everything && !self.must && !is_done {
-                has_lost = self.slaves.has_lost_store(&self.root).await != Some(false);
+                has_lost = self.slaves.has_lost_store().await != Some(false);
                 if has_lost
                     && is_late
                     && warned.is_none_or(|at| runtime.elapsed(at) > WARN_INTERVAL)
@@ -352,7 +347,7 @@ impl LogRecoveryFromSlaves {
 
     /// Waits until a name server says whether this empty master may lack messages.
     async fn wait_for_name_server(&self) -> Option<MissingLog> {
-        let ReplicationState { runtime, store, connected, .. } = &*self.shared;
+        let ReplicationState { runtime, store, connected, .. } = &**self.shared;
         let mut said: Option<Instant> = None;
         loop {
             if said.is_none_or(|said| runtime.elapsed(said) > WARN_INTERVAL) {
@@ -365,7 +360,7 @@ impl LogRecoveryFromSlaves {
                 );
             }
             runtime.sleep(POLL_INTERVAL).await;
-            let facts = self.slaves.read_facts(store, &self.root).await;
+            let facts = self.slaves.read_facts(store, None).await;
             let lacks = facts.missing_log(self.is_empty(), self.shared.role.last_run.verdict());
             if lacks != Some(MissingLog::Unknown) {
                 // A name server that has lost its disk may not know a slave that has connected here.
@@ -380,7 +375,7 @@ impl LogRecoveryFromSlaves {
     }
 
     fn refuse(&self, addr: &str, error: &str) {
-        let filling = self.root.join(FILL_MARKER_FILE);
+        let filling = self.slaves.root.join(FILL_MARKER_FILE);
         let why = format!(
             "the store of this master is empty or incomplete, but its slave {addr} has messages. This \
              broker takes no requests, because nobody would get those messages any more: {error}. \
@@ -399,7 +394,7 @@ impl LogRecoveryFromSlaves {
             "the store of this master is empty, but the name servers know that it had a slave. This \
              broker takes no requests until that slave answers, because it may have messages. Start \
              the slave. If it is gone for good, run `{}`",
-            self.slaves.had_slaves.entry.how_to_remove()
+            self.slaves.had_slaves.how_to_remove()
         ));
     }
 
@@ -413,7 +408,7 @@ impl LogRecoveryFromSlaves {
     /// Fetches the records after the end of this log from the slave, if the logs are equal up to
     /// there.
     async fn take(&mut self, addr: &str) -> anyhow::Result<()> {
-        let runtime = &self.shared.runtime.clone();
+        let runtime = &self.shared.runtime;
         let store = self.shared.store.clone();
         let was_empty = self.is_empty();
         let survey = survey(&self.slaves.client, addr, LOG_QUERY_TIMEOUT_MS).await?;
@@ -436,11 +431,8 @@ impl LogRecoveryFromSlaves {
         }
         if self.lacks == MissingLog::Everything {
             self.must = true;
-            ensure!(
-                runtime.disk().exists(&self.root.join(FILL_MARKER_FILE)),
-                "an operator must decide"
-            );
-            block_in_place(|| runtime.disk().sync_dir(&self.root))?;
+            ensure!(self.slaves.is_filling(), "an operator must decide");
+            block_in_place(|| runtime.disk().sync_dir(&self.slaves.root))?;
         }
         let last_file = survey.end - survey.end % store.commit_log_file_size();
         if was_empty && !survey.is_skua && survey.min < last_file {
@@ -488,7 +480,7 @@ impl LogRecoveryFromSlaves {
                 runtime.sleep(POLL_INTERVAL).await;
             }
             tables::complete_from(&self.shared, addr, survey.is_skua).await?;
-            block_in_place(|| runtime.disk().remove(&self.root.join(FILL_MARKER_FILE)))?;
+            block_in_place(|| runtime.disk().remove(&self.slaves.root.join(FILL_MARKER_FILE)))?;
             self.must = false;
         }
         skua_coverage::warn!(slave = addr, from, to = to.0, "the log was completed from a slave");

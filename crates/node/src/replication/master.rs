@@ -18,9 +18,9 @@ use skua_protocol::{Millis, PhysicalOffset};
 use skua_remoting::canonical;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::slave_hosts::SlaveHostGuard;
 use super::{ReplicationState, entry_key, reverse_group, write_or_flush};
 use crate::peer_connections::{PeerConnections, PeerPermit};
+use crate::repair_peers::note_copy;
 use crate::runtime::{AcceptedConnection, Listener, Stream, Task};
 
 /// The time limit of a TLS handshake.
@@ -236,11 +236,10 @@ async fn run(
                 MasterAction::Write(bytes) => pending.extend_from_slice(&bytes),
                 MasterAction::Transfer { header, offset, len } => {
                     if replica.is_some() && epoch_log.is_none() && holder.is_none() {
-                        let noted = SlaveHostGuard::note(shared, addr.ip()).await?;
-                        holder = Some((
-                            noted,
-                            runtime.spawn(shared.had_slaves.clone().keep(runtime.clone())),
-                        ));
+                        let settings = shared.settings.clone();
+                        let noted = runtime.spawn_blocking(move |it| note_copy(it, &settings));
+                        noted.await?.map_err(std::io::Error::other)?;
+                        holder = Some(runtime.spawn(shared.slaves.clone().keep_had_slaves()));
                     }
                     let bytes = log_bytes(shared, offset, len).await?;
                     pending.extend_from_slice(&header);

@@ -5,18 +5,15 @@ mod divergence;
 mod epoch_log;
 mod epoch_truncation;
 pub(super) mod from_slaves;
-mod had_slaves;
 pub(super) mod java;
 mod link;
 mod master;
 pub(super) mod peer_log;
 mod slave;
-pub(crate) mod slave_hosts;
 pub(super) mod tables;
 mod truncation;
 
 use std::net::SocketAddr;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -38,7 +35,6 @@ use crate::role::RoleChanger;
 use crate::runtime::{Runtime, Task};
 pub(crate) use epoch_log::EpochLog;
 use from_slaves::{MissingLog, SlaveDiscovery};
-use slave_hosts::SlaveHosts;
 
 /// News about the master from the link to it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -66,8 +62,7 @@ struct ReplicationState {
     runtime: Runtime,
     /// Notified when the store must be replaced or truncated, which only a start can do.
     restart: Notify,
-    holders: SlaveHosts,
-    had_slaves: had_slaves::HadSlavesMarker,
+    slaves: SlaveDiscovery,
     /// Notified when the master of this slave has asked for the end of the slave's log. A master
     /// does that when it starts.
     master_asked: Notify,
@@ -144,8 +139,6 @@ impl Replication {
         let names = &settings.broker;
         let group = wire::group_number(&names.broker_cluster_name, &names.broker_name);
         let grown = AppendNotifier::default();
-        let holders =
-            SlaveHosts::new(runtime.disk().clone(), Path::new(&settings.store.store_path_root_dir));
         let shared = Arc::new(ReplicationState {
             broker: role.broker.clone(),
             role,
@@ -158,8 +151,7 @@ impl Replication {
             auth: start.auth,
             runtime: runtime.clone(),
             restart: Notify::new(),
-            holders,
-            had_slaves: start.slaves.had_slaves.clone(),
+            slaves: start.slaves,
             master_asked: Notify::new(),
             connected: Notify::new(),
             java_slaves: start.java_slaves,
@@ -184,13 +176,7 @@ impl Replication {
         ];
         match start.lacks {
             Some(lacks) => {
-                let completion = from_slaves::run(
-                    shared.clone(),
-                    start.slaves,
-                    lacks,
-                    start.epoch,
-                    start.serves,
-                );
+                let completion = from_slaves::run(shared.clone(), lacks, start.epoch, start.serves);
                 tasks.push(runtime.spawn(completion));
             }
             None if shared.epoch_log.is_some() => {}

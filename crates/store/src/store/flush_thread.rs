@@ -116,6 +116,11 @@ impl Store {
         let (dispatched, logics_timestamp) = *lock(&self.dispatched);
         let index = self.prepare_index()?;
         self.end.flush()?;
+        if self.has_checksums() {
+            // Recovery reads nothing before the checkpoint, so only checksums show a hole there.
+            // The scrub reports errors, and they must not keep a full disk from its checkpoint.
+            let _ = self.sum_new_bytes();
+        }
         self.queues.flush_all()?;
         // The queues may have taken long. Meanwhile the log may have grown, or lost its end.
         let mut checkpoint = lock(&self.checkpoint);

@@ -1,6 +1,7 @@
 //! Masters and slaves whose logs are damaged. Nobody helps them.
 
-use skua_sim::scenario::{LOG_FILE_BYTES, Scenario, Server, message, scenario};
+use skua_protocol::RequestCode::DeleteTopicInBroker;
+use skua_sim::scenario::{LOG_FILE_BYTES, Scenario, Server, message, request, scenario};
 
 use super::{TOPIC, log_file};
 
@@ -83,6 +84,35 @@ fn master_and_slave_heal_each_other() {
         slave.wait_logged("one copy is damaged");
         assert!(slave.log() == log);
     });
+}
+
+#[test]
+fn a_master_whose_last_file_is_cut_gets_all_records_back() {
+    for case in ["a recent checkpoint", "a damaged checkpoint", "a late slave"] {
+        scenario(|sim| {
+            let [master, slave] = sim.pair("SYNC_MASTER", "flushDiskType=SYNC_FLUSH");
+            master.wait_send("doomed");
+            sim.sleep(3000);
+            let checked = master.inside().store.appended().0 as usize;
+            master.create_group("late");
+            master.send_many(TOPIC, 5, 10);
+            match case {
+                "a late slave" => slave.stop(),
+                "a damaged checkpoint" => master.damage("/store/checkpoint", 134, b"!"),
+                // A deletion writes a checkpoint.
+                _ => drop(master.must(request(DeleteTopicInBroker, "topic=doomed"))),
+            }
+            master.kill();
+            master.write(log_file(0), &master.read(&log_file(0))[..checked]);
+            master.launch();
+            sim.sleep(2000);
+            slave.launch();
+            master.wait_send("other");
+            master.wait_followed();
+            assert!(master.has_group("late"), "{case}");
+            assert_eq!(master.bodies(TOPIC).len(), 5, "{case}");
+        });
+    }
 }
 
 #[test]
