@@ -244,6 +244,13 @@ pub enum EventKind {
     ManualFailover {
         machine: String,
     },
+    /// A replaced master has run with its old file, until it heard of its successor or was stopped.
+    StaleMasterRan {
+        machine: String,
+        since: i64,
+        /// The successor had begun a later epoch by then.
+        had_successor: bool,
+    },
     /// An operator puts a copy of a store back. No running broker has the writes after `lacks_since`.
     Restored {
         machine: String,

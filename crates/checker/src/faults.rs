@@ -365,6 +365,23 @@ impl<'a> Faults<'a> {
         outage.map(|outage| outage.time.1)
     }
 
+    /// The time in which clients can have used two masters, if the guarantees allow that for this event.
+    pub(crate) fn split_brain(&self, &Event { at, ref what }: &Event) -> Option<Interval> {
+        let EventKind::StaleMasterRan { machine, since, had_successor } = what else { return None };
+        let questions = Interval(since + 1, at.min(since + SLAVE_QUERY_TIMEOUT_MS));
+        let hides_successor = |fault: &Fault<'_>| match fault.kind {
+            FaultKind::Impaired(_) => true,
+            // A refused start also ends the process.
+            _ if fault.machine == machine && questions.1 == at => false,
+            FaultKind::Stopping | FaultKind::Down(_) => self.config.is_broker(fault.machine),
+            _ => false,
+        };
+        let is_unaware = !had_successor || self.during(questions).any(hides_successor);
+        // Clients repeat their sends, and keep their routes and offsets for some time.
+        (is_unaware && self.config.allows_loss(Failure::SplitBrain))
+            .then_some(Interval(since - SETTLE_MS, at + 2 * SETTLE_MS))
+    }
+
     /// The last moment at which a request without an answer can have its effect.
     pub(crate) fn in_flight_until(&self, sent: i64) -> i64 {
         let delays = self.all.iter().filter(|it| matches!(it.kind, FaultKind::Impaired(_)));

@@ -59,6 +59,8 @@ pub(crate) enum Failure {
     ReplicaDisk,
     /// Another broker becomes master without a handover.
     Failover,
+    /// A replaced master starts with its old file, and cannot hear of its successor.
+    SplitBrain,
     Restore,
 }
 
@@ -72,6 +74,8 @@ pub(crate) enum Loss {
     Unchecked,
     /// Writes that the new master had not copied.
     Uncopied,
+    /// Writes while two masters serve. Consumers also mix the offsets of the two logs.
+    Concurrent,
     /// Writes after the copy of the store was made.
     SinceBackup,
     /// Delayed messages and timers that still wait.
@@ -137,6 +141,7 @@ impl Mode {
         const RESTORE: Guarantee = (Restore, "an older copy of the store is restored", Loss::SinceBackup, Pause::Yes, &[Due, Forgotten]);
         const SLAVE_DISK: Guarantee = (ReplicaDisk, "slave's disk lost", Loss::None, Pause::No, &[]);
         const DAMAGED_END: Guarantee = (DamagedEnd, "the master's last log file is cut, and the slave does not answer in time (4)", Loss::Unchecked, Pause::Yes, &[Due, Forgotten]);
+        const SPLIT_BRAIN: Guarantee = (SplitBrain, "the old master then starts with its old file, and reaches nobody who knows of the promotion (5)", Loss::Concurrent, Pause::No, &[Due, Invisible, Forgotten]);
         const BY_HAND: &str = "the master is lost, and you promote the slave";
         match self {
             Self::Single => &[
@@ -149,6 +154,7 @@ impl Mode {
                 SLAVE_DISK,
                 DAMAGED_END,
                 (Failover, BY_HAND, Loss::Uncopied, Pause::Yes, &[Due, Forgotten]),
+                SPLIT_BRAIN,
                 RESTORE,
             ],
             Self::SyncPair => &[
@@ -157,6 +163,7 @@ impl Mode {
                 SLAVE_DISK,
                 DAMAGED_END,
                 (Failover, BY_HAND, Loss::None, Pause::Yes, &[Due]),
+                SPLIT_BRAIN,
                 RESTORE,
             ],
             Self::Raft => &[
@@ -201,7 +208,11 @@ impl ClusterConfig {
         match self.guarantee(failure).0 {
             Loss::None => false,
             Loss::Unflushed => !self.is_sync_flush,
-            Loss::Unchecked | Loss::Uncopied | Loss::SinceBackup | Loss::Waiting => true,
+            Loss::Concurrent
+            | Loss::Unchecked
+            | Loss::Uncopied
+            | Loss::SinceBackup
+            | Loss::Waiting => true,
         }
     }
 
@@ -278,6 +289,7 @@ mod tests {
                     Loss::None => "none",
                     Loss::Unflushed => "the last 500 ms (1); none with `SYNC_FLUSH`",
                     Loss::Unchecked => "the last 3 s",
+                    Loss::Concurrent => "those of that time",
                     Loss::Uncopied => "those that the new master did not have yet",
                     Loss::SinceBackup => "those after the copy, if no other broker has them",
                     Loss::Waiting => "delayed messages and timers that still wait",

@@ -33,6 +33,11 @@ pub fn check(events: &[Event], config: &ClusterConfig) -> Vec<Violation> {
     let messages = Messages::new(events, &faults);
     let mut found = messages.check(events);
     found.extend(Consumers::new(events, &messages).check(events));
+    for time in events.iter().filter_map(|event| faults.split_brain(event)) {
+        found.retain(|it| {
+            !(it.anomaly.follows_from_two_logs() && time.overlaps(Interval(it.at, it.at)))
+        });
+    }
     found.extend(availability::check(events, &faults));
     found.sort_by_key(|violation| (violation.anomaly, violation.at));
     found

@@ -66,6 +66,13 @@ pub struct Violation {
 }
 
 impl Anomaly {
+    /// Whether clients can see this while two masters serve.
+    pub(crate) fn follows_from_two_logs(self) -> bool {
+        use Anomaly::*;
+        matches!(self, LostMessage | SkippedMessage | LostChange | OffsetConflict | OutOfOrder)
+            || matches!(self, OffsetRewind | Redelivery | TwoHolders | StaleRead | DuplicateWrite)
+    }
+
     pub fn at(self, at: i64, details: impl Into<String>) -> Violation {
         Violation { anomaly: self, at, message: None, details: details.into() }
     }

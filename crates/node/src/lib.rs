@@ -17,7 +17,6 @@ mod name_server_entry;
 mod name_servers;
 mod node;
 mod outbound;
-mod pair_epoch;
 mod peer_auth;
 mod peer_brokers;
 mod peer_connections;

@@ -25,21 +25,21 @@ use crate::java_slaves::JavaSlaves;
 use crate::last_run::{LastRun, RunFacts, Verdict};
 use crate::name_servers::NameServers;
 use crate::outbound::OutboundCalls;
-use crate::pair_epoch::{OtherMaster, PeerEpochs};
 use crate::peer_auth::PeerAuth;
 use crate::peer_brokers::PeerBrokerClient;
 use crate::readiness::Readiness;
-use crate::refill;
+use crate::refill::{self, StoreRequests};
 use crate::registration::{self, Registrar, RegistrationStatus};
 use crate::repair_peers::RepairPeers;
 use crate::replica_set::ReplicaSet;
 use crate::replication::from_slaves::{SLAVE_CONNECT_TIMEOUT_MS, SlaveDiscovery, SlaveFacts};
+use crate::replication::pair_epoch::{OtherMaster, PeerEpochs};
 use crate::replication::{EpochLog, MasterStart, Replication};
 use crate::role::{Promotion, RoleChanger};
 use crate::role_requests;
 use crate::routes::RouteCache;
 use crate::runtime::{RpcClient, RpcOptions, Runtime, Task, Thread};
-use crate::start_plan::{ConfiguredRole, FirstStep, StartFacts, StartPlan};
+use crate::start_plan::{ConfiguredRole, EpochClaim, FirstStep, StartFacts, StartPlan, StorePlan};
 use crate::switch::{self, MasterSwitch};
 use crate::text::host_and_port;
 use crate::tiered::{self, UploadTask};
@@ -216,8 +216,9 @@ impl BrokerNode {
             broker.log_tables_of_files(last_run.succession(), runtime.now())?;
             control.close_appends();
         }
-        let epoch = match facts.epochs.next(broker.logged_epoch(), plan.verdict) {
-            _ if facts.role != ConfiguredRole::Master => None,
+        let (own, is_logged) = (broker.logged_epoch(), broker.has_tables_from_log());
+        let claim = plan.mandate.map(|mandate| EpochClaim { mandate, own, is_logged });
+        let epoch = match claim.map_or(Ok(None), |it| it.decide(facts.epochs, runtime.now())) {
             Ok(epoch) => epoch,
             Err(other) => {
                 if other == OtherMaster::IsLater {
@@ -271,7 +272,7 @@ impl BrokerNode {
         let ends_timed_work = Arc::<AtomicBool>::default();
         let mut tasks = vec![
             runtime.spawn(copies.clone().note_masters(broker.clone())),
-            runtime.spawn(copies.scrub(
+            runtime.spawn(copies.clone().scrub(
                 broker.clone(),
                 store.clone(),
                 raft.as_ref().map(RaftElector::control),
@@ -320,8 +321,8 @@ impl BrokerNode {
                 MasterStart {
                     auth,
                     slaves,
-                    lacks,
-                    epoch,
+                    peers: copies,
+                    lacks: lacks.zip(claim),
                     serves,
                     java_slaves,
                     epoch_log,
@@ -417,11 +418,7 @@ impl BrokerNode {
     /// master also restarts, and that start fails with the reason.
     pub async fn wants_restart(&self) {
         match (&self.replication, &self.raft) {
-            (Some(replication), _) => tokio::select! {
-                biased;
-                () = replication.wants_restart() => {}
-                () = self.role.retired.notified() => {}
-            },
+            (Some(replication), _) => replication.wants_restart().await,
             (None, Some(raft)) => raft.wants_restart().await,
             (None, None) => std::future::pending().await,
         }
@@ -467,9 +464,7 @@ impl BrokerNode {
         close_ports.await;
         self.ends_timed_work.store(true, Ordering::SeqCst);
         self.outbound.timed_work.iter().for_each(|thread| thread.wake());
-        if let Some(replication) = self.replication {
-            replication.stop();
-        }
+        drop(self.replication);
         // Save again, because some requests came meanwhile.
         self.broker.shutdown(runtime.now());
         // A successor may be stopping, too, so it cannot be trusted to copy the rest of the log.
@@ -523,8 +518,11 @@ impl OpenedStore {
             let noted = self.copies.count();
             let was_in_pair = noted.is_some() || self.run.judge().verdict == Verdict::Slave;
             let ask_epochs = async {
-                let others = if was_in_pair { self.slaves.other_brokers().await } else { None };
-                PeerEpochs::ask(&self.client, set, &others.unwrap_or_default()).await
+                if was_in_pair {
+                    PeerEpochs::ask(&self.slaves, &self.copies, set, &[]).await
+                } else {
+                    PeerEpochs::default()
+                }
             };
             (slaves, epochs) =
                 tokio::join!(biased; self.slaves.read_facts(store, noted), ask_epochs);
@@ -555,13 +553,13 @@ async fn open_store(
     address: &str,
 ) -> anyhow::Result<OpenedStore> {
     let (mut options, disk) = (runtime.store_options(settings)?, &**runtime.disk());
-    let is_slave = settings.store.broker_role == BrokerRole::Slave && group.is_none();
+    let role = ConfiguredRole::of(settings);
     let root = options.root.clone();
     let cannot_open = || format!("cannot open the store (storePathRootDir={})", root.display());
-    refill::set_aside_at_start(disk, &options, is_slave, group.is_some())?;
+    refill::apply(StorePlan::of(role, &StoreRequests::read(disk, &root)?), disk, &mut options)?;
     // Some of the next steps write into the store's folder before the store is opened.
     check_start(&options, disk).with_context(cannot_open)?;
-    if ConfiguredRole::of(settings) == ConfiguredRole::Master {
+    if role == ConfiguredRole::Master {
         check_tables(&options, disk).with_context(cannot_open)?;
     }
     let replica_set = group.is_none().then(|| ReplicaSet::open(runtime, &root));
@@ -582,8 +580,7 @@ async fn open_store(
         ControllerElector::prepare(runtime, &mut options, settings);
     }
     let has_raft_state = options.void_from.is_some();
-    let ends_at = refill::truncation_at_start(disk, &root, is_slave)?;
-    options.ends_at = ends_at;
+    let ends_at = options.ends_at;
     let store = match copies.open_store(options).await {
         Err(error) if group.is_some() => {
             Err(raft::replace_if_broken(runtime, error, settings, &copies).await)

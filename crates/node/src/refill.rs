@@ -8,7 +8,8 @@ use skua_protocol::Millis;
 use skua_store::disk::DiskResult;
 use skua_store::{Disk, REFILL_MARKER_FILE, StoreOptions, aside_name, is_of_member, move_aside};
 
-use crate::replica_set;
+use crate::replica_set::REPLICA_SET_ID_FILE;
+use crate::start_plan::StorePlan;
 
 /// The file that requests a truncation. It has the new end of the log, the folder with the removed
 /// records, and the cause.
@@ -37,26 +38,23 @@ pub(crate) fn request_truncation(
     disk.replace(&root.join(TRUNCATE_MARKER_FILE), content.as_bytes())
 }
 
-/// The offset to which a slave's log must be truncated; `None` if that was not requested.
-pub(crate) fn truncation_at_start(
-    disk: &dyn Disk,
-    root: &Path,
-    is_slave: bool,
-) -> anyhow::Result<Option<u64>> {
-    let mark = root.join(TRUNCATE_MARKER_FILE);
-    let Some(asked) = disk.read_text(&mark)? else { return Ok(None) };
-    if !is_slave {
-        // The broker's role has changed since, and its log is the valid one now.
-        skua_coverage::warn!(file = %mark.display(), "this broker is no longer a slave, so its log is not truncated");
-        truncation_done(disk, root)?;
-        return Ok(None);
+/// The requests of the last run.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct StoreRequests {
+    /// The contents of the files `refill` and `cut`.
+    pub refill: Option<String>,
+    pub cut: Option<String>,
+    /// The store that is to be refilled has the files of a Raft group.
+    pub is_of_member: bool,
+}
+
+impl StoreRequests {
+    pub(crate) fn read(disk: &dyn Disk, root: &Path) -> DiskResult<Self> {
+        let refill = disk.read_text(&root.join(REFILL_MARKER_FILE))?;
+        let folder = refill.as_ref().and_then(|text| text.lines().next());
+        let is_of_member = folder.is_some_and(|name| is_of_member(disk, root, name));
+        Ok(Self { refill, cut: disk.read_text(&root.join(TRUNCATE_MARKER_FILE))?, is_of_member })
     }
-    let mut lines = asked.lines();
-    let offset = lines.next().and_then(|line| line.parse().ok());
-    let offset = offset.with_context(|| format!("{} has no offset", mark.display()))?;
-    let (kept, why) = (lines.next().unwrap_or(""), lines.next().unwrap_or(""));
-    skua_coverage::warn!(offset, kept, why, "the commit log is truncated");
-    Ok(Some(offset))
 }
 
 /// Removes the request, because the log was truncated and synced, or because the request failed.
@@ -65,28 +63,36 @@ pub(crate) fn truncation_done(disk: &dyn Disk, root: &Path) -> DiskResult<()> {
     disk.sync_dir(root)
 }
 
-/// Sets the store of a slave or member aside if that was requested.
-pub(crate) fn set_aside_at_start(
+/// Sets the store aside, or makes the options truncate it.
+pub(crate) fn apply(
+    plan: StorePlan<'_>,
     disk: &dyn Disk,
-    options: &StoreOptions,
-    is_slave: bool,
-    is_member: bool,
+    options: &mut StoreOptions,
 ) -> anyhow::Result<()> {
     let root = &options.root;
-    let mark = root.join(REFILL_MARKER_FILE);
-    let Some(asked) = disk.read_text(&mark)? else { return Ok(()) };
-    let (name, why) = asked.trim_end().split_once('\n').unwrap_or((asked.trim_end(), ""));
-    if !(is_slave || is_member && is_of_member(disk, root, name)) {
-        // The broker's role has changed since, and its log is the valid one now.
-        skua_coverage::warn!(file = %mark.display(), "this broker is no longer a slave, so its store is kept");
-        return Ok(disk.remove(&mark)?);
+    match plan {
+        StorePlan::Keep => {}
+        StorePlan::DropRequests => {
+            skua_coverage::warn!("this broker is no longer a slave, so its store is kept");
+            disk.remove(&root.join(REFILL_MARKER_FILE))?;
+            truncation_done(disk, root)?;
+        }
+        StorePlan::Truncate { offset, why } => {
+            let damaged = || format!("{} has no offset", root.join(TRUNCATE_MARKER_FILE).display());
+            options.ends_at = Some(offset.parse().with_context(damaged)?);
+            skua_coverage::warn!(%offset, why, "the commit log is truncated");
+        }
+        StorePlan::SetAside { folder, why } => {
+            let mark = root.join(REFILL_MARKER_FILE);
+            let aside = move_aside(disk, options, folder, &mut |_, _| ()).with_context(|| {
+                format!("setting the store aside, as {} asks for", mark.display())
+            })?;
+            // The broker stays in its replica set, so that it is not filled from a stranger.
+            if let Some(id) = disk.read_whole(&aside.join(REPLICA_SET_ID_FILE))? {
+                disk.replace(&root.join(REPLICA_SET_ID_FILE), &id)?;
+            }
+            skua_coverage::warn!(kept = %aside.display(), why, "the store was set aside, and the new one copies the master's log");
+        }
     }
-    let aside = move_aside(disk, options, name, &mut |_, _| ())
-        .with_context(|| format!("setting the store aside, as {} asks for", mark.display()))?;
-    // The broker stays in its replica set, so that it is not filled from a stranger.
-    if let Some(id) = disk.read_whole(&aside.join(replica_set::REPLICA_SET_ID_FILE))? {
-        disk.replace(&root.join(replica_set::REPLICA_SET_ID_FILE), &id)?;
-    }
-    skua_coverage::warn!(kept = %aside.display(), why, "the store was set aside, and the new one copies the master's log");
     Ok(())
 }

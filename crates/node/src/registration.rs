@@ -502,7 +502,7 @@ async fn tell_one(
     parts: &RegistrarDependencies,
 ) -> anyhow::Result<()> {
     let RegistrarDependencies { runtime, broker, client, role, .. } = parts;
-    let Some(Registration { header, body, version }) = job.registration.as_deref() else {
+    let Some(Registration { header, body, .. }) = job.registration.as_deref() else {
         return Ok(());
     };
     let request = Command::request(header).with_body(body.clone());
@@ -513,18 +513,15 @@ async fn tell_one(
         answer.code,
         answer.remark.as_deref().unwrap_or("")
     );
-    if header.broker_id != 0
-        && let Ok(found) = answer.header::<RegisterBrokerResponse>()
-    {
+    if let Ok(RegisterBrokerResponse { master_addr, ha_server_addr, .. }) = answer.header()
         // A name server with old data may still name this broker as the master.
-        if found.master_addr.as_ref() != Some(&header.broker_addr) {
-            role.master_found(found.ha_server_addr.as_deref(), found.master_addr.as_deref());
-        }
-    }
-    if header.broker_id == 0
-        && let Ok(RegisterBrokerResponse { master_addr: Some(holder), .. }) = answer.header()
+        && master_addr.as_ref() != Some(&header.broker_addr)
     {
-        crate::pair_epoch::check_holder(role, client, &holder, version.state_version).await;
+        if header.broker_id != 0 {
+            role.master_found(ha_server_addr.as_deref(), master_addr.as_deref());
+        } else if master_addr.is_some() {
+            role.outdated.notify_one();
+        }
     }
     broker.registered(&answer.body, runtime.now());
     Ok(())

@@ -110,9 +110,9 @@ impl ReplicaSet {
         &self,
         client: &RpcClient,
         addr: &str,
-        limit_ms: u64,
     ) -> Result<Option<i64>, CallError> {
-        let answer = client.call(addr, question(), limit_ms).await?;
+        const TIMEOUT_MS: u64 = 1_000;
+        let answer = client.call(addr, question(), TIMEOUT_MS).await?;
         let epoch = answer.fields.get(skua_broker::EPOCH_FIELD).and_then(|it| it.parse().ok());
         Ok(epoch.filter(|_| self.id().is_some() && id_in(&answer) == self.id()))
     }

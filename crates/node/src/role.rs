@@ -98,8 +98,8 @@ pub(crate) struct RoleChanger {
     has_been_ready: AtomicBool,
     /// When this broker was last demoted or has handed its role over.
     led_until: Mutex<Option<Instant>>,
-    /// Notified when this master of a pair must stop.
-    pub retired: tokio::sync::Notify,
+    /// Notified when a name server prefers another master.
+    pub outdated: tokio::sync::Notify,
     /// Held during the steps that an election must not come between.
     step: Mutex<()>,
 }
@@ -129,7 +129,7 @@ impl RoleChanger {
             is_elected: ReplicaSetOptions::of(settings).has_elections,
             handed_over_at: AtomicU64::new(u64::MAX),
             is_following: Default::default(),
-            retired: Default::default(),
+            outdated: Default::default(),
             step: Mutex::default(),
         })
     }
@@ -232,19 +232,6 @@ impl RoleChanger {
         self.stop_following().await;
         self.set_master(None, MasterAddresses::default());
         self.wait_until(CONFIRM_TIMEOUT, || self.broker.is_idle()).await;
-    }
-
-    /// The replica set, if an operator chooses its master.
-    pub(crate) fn pair(&self) -> Option<&ReplicaSet> {
-        self.replica_set.as_deref().filter(|_| !self.is_elected)
-    }
-
-    /// Ends the role of a replaced master, also for its next starts.
-    pub(crate) async fn retire(&self) {
-        self.demote(skua_protocol::names::MASTER_ID).await;
-        let last_run = self.last_run.clone();
-        let _ = self.runtime.spawn_blocking(move |_| last_run.set(Verdict::Replaced)).await;
-        self.retired.notify_one();
     }
 
     /// Makes the broker a slave with this id.

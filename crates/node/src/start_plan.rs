@@ -1,13 +1,18 @@
 //! Decides how a broker starts. The facts are read first, so that the decision needs no disk and no network.
+//!
+//! Some facts exist only after an earlier step. So [`StorePlan::of`] decides before the store opens,
+//! [`StartPlan::of`] after that, and [`EpochClaim::decide`] when the tables are read.
 
 use std::path::Path;
 
 use skua_config::{BrokerRole, Settings};
+use skua_protocol::Millis;
 use skua_raft::LostWrites;
 
 use crate::last_run::{RunFacts, Verdict};
-use crate::pair_epoch::PeerEpochs;
+use crate::refill::StoreRequests;
 use crate::replication::from_slaves::{MissingLog, SlaveFacts};
+use crate::replication::pair_epoch::{OtherMaster, PeerEpochs};
 
 /// The role in the configuration file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +30,37 @@ impl ConfiguredRole {
             _ if settings.broker.enable_controller_mode => Self::Controlled,
             BrokerRole::Slave => Self::Slave,
             BrokerRole::AsyncMaster | BrokerRole::SyncMaster => Self::Master,
+        }
+    }
+}
+
+/// The change of a store before it opens.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StorePlan<'a> {
+    Keep,
+    /// The broker's role has changed since its requests, and its log is the valid one now.
+    DropRequests,
+    Truncate {
+        offset: &'a str,
+        why: &'a str,
+    },
+    SetAside {
+        folder: &'a str,
+        why: &'a str,
+    },
+}
+
+impl<'a> StorePlan<'a> {
+    pub(crate) fn of(role: ConfiguredRole, requests: &'a StoreRequests) -> Self {
+        let is_slave = matches!(role, ConfiguredRole::Slave | ConfiguredRole::Controlled);
+        let is_member = role == ConfiguredRole::RaftMember && requests.is_of_member;
+        let ends =
+            |text: &'a str| (text.lines().next().unwrap_or(""), text.lines().last().unwrap_or(""));
+        match (requests.refill.as_deref().map(ends), requests.cut.as_deref().map(ends)) {
+            (Some((folder, why)), _) if is_slave || is_member => Self::SetAside { folder, why },
+            (_, Some((offset, why))) if is_slave => Self::Truncate { offset, why },
+            (None, None) => Self::Keep,
+            _ => Self::DropRequests,
         }
     }
 }
@@ -59,6 +95,43 @@ pub(crate) enum FirstStep {
     FoundGroup,
 }
 
+/// The right of a configured master to its role.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Mandate {
+    /// It goes on in the epoch of its log.
+    Incumbent,
+    /// An operator has made a slave or a restored store of a pair the master.
+    Promoted,
+    Replaced,
+}
+
+/// A configured master, with the epoch that its tables had at the start.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct EpochClaim {
+    pub mandate: Mandate,
+    pub own: i64,
+    /// False if the tables are not from the log. A later epoch at a slave may then be this master's own.
+    pub is_logged: bool,
+}
+
+impl EpochClaim {
+    /// The epoch that the master begins; `None` if it goes on in its own.
+    pub(crate) fn decide(self, peers: PeerEpochs, now: Millis) -> Result<Option<i64>, OtherMaster> {
+        let own = Some(self.own);
+        // The 2 skips a handover whose first record has not come here. The clock orders two promotions
+        // that know nothing of each other.
+        let next = own.max(peers.of_any).map(|last| last.saturating_add(2).max(now.0));
+        match self.mandate {
+            // The running master may have acknowledged messages which this broker lacks.
+            Mandate::Promoted if peers.of_master >= own => Err(OtherMaster::Runs),
+            Mandate::Promoted => Ok(next),
+            Mandate::Incumbent if peers.of_any <= own => Ok(None),
+            Mandate::Incumbent if peers.of_master <= own && !self.is_logged => Ok(next),
+            Mandate::Incumbent | Mandate::Replaced => Err(OtherMaster::IsLater),
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct StartPlan {
     /// How the last run has ended.
@@ -68,6 +141,8 @@ pub(crate) struct StartPlan {
     pub has_all_writes: bool,
     pub tables_from_files: bool,
     pub first_step: FirstStep,
+    /// `None` unless the broker is a configured master.
+    pub mandate: Option<Mandate>,
     /// The first sends wait for the slaves, which have lost their connections in the crash.
     pub awaits_slaves: bool,
 }
@@ -101,7 +176,15 @@ impl StartPlan {
             ConfiguredRole::RaftMember if !has_raft_state && !is_log_empty => FirstStep::FoundGroup,
             ConfiguredRole::RaftMember | ConfiguredRole::Controlled => FirstStep::AwaitElection,
         };
+        let is_restored = run.record.as_ref().is_some_and(|text| text.trim() == "restored");
+        let mandate = match verdict {
+            Verdict::Replaced => Mandate::Replaced,
+            Verdict::Slave => Mandate::Promoted,
+            _ if is_restored && facts.slaves.noted.is_some() => Mandate::Promoted,
+            _ => Mandate::Incumbent,
+        };
         Self {
+            mandate: (role == ConfiguredRole::Master).then_some(mandate),
             last_run,
             verdict,
             has_all_writes: judged.lost == LostWrites::None && !was_used_by_other,
@@ -117,9 +200,9 @@ impl StartPlan {
     }
 
     pub(crate) fn log(&self, root: &Path) {
-        let Self { last_run, verdict, first_step, .. } = *self;
+        let Self { last_run, verdict, first_step, mandate, .. } = *self;
         let tables = if self.tables_from_files { "files" } else { "log" };
-        tracing::info!(last_run, ?verdict, tables, ?first_step, "start plan");
+        tracing::info!(last_run, ?verdict, tables, ?first_step, ?mandate, "start plan");
         if verdict == Verdict::MayHaveLost {
             skua_coverage::warn!(
                 last_run,
@@ -146,12 +229,24 @@ mod tests {
     /// Each word changes the facts of a broker with messages that was stopped in order.
     fn plan(role: Role, words: &str) -> StartPlan {
         let has = |word: &str| words.split(' ').any(|it| it == word);
-        let verdict = if has("was-slave") { "slave" } else { "whole" };
+        let verdict = if has("was-slave") {
+            "slave"
+        } else if has("replaced") {
+            "replaced"
+        } else {
+            "whole"
+        };
         let flush = if has("sync") { "flushed" } else { "unflushed" };
         StartPlan::of(&StartFacts {
             role,
             run: RunFacts {
-                record: (!has("no-lastRun")).then(|| format!("1 cache 0 {flush} {verdict}")),
+                record: (!has("no-lastRun")).then(|| {
+                    if has("restored") {
+                        "restored\n".to_owned()
+                    } else {
+                        format!("1 cache 0 {flush} {verdict}")
+                    }
+                }),
                 identity: has("copy").into(),
                 page_cache: Some(if has("boot") { "new" } else { "cache" }.to_owned()),
                 was_killed: has("abort"),
@@ -204,6 +299,60 @@ mod tests {
             let plan = plan(role, words);
             assert_eq!((plan.verdict, plan.first_step), (verdict, step), "{role:?} {words}");
         }
+    }
+
+    #[test]
+    fn the_requests_of_the_last_run_count_only_in_their_role() {
+        let set_aside = StorePlan::SetAside { folder: "aside-1", why: "why" };
+        let truncate = StorePlan::Truncate { offset: "7", why: "why" };
+        let cases = [
+            (Role::Slave, "", StorePlan::Keep),
+            (Role::Slave, "cut", truncate),
+            (Role::Slave, "cut refill", set_aside),
+            (Role::Controlled, "cut", truncate),
+            (Role::Controlled, "refill", set_aside),
+            (Role::Master, "cut", StorePlan::DropRequests),
+            (Role::Master, "refill raft", StorePlan::DropRequests),
+            (Role::RaftMember, "cut", StorePlan::DropRequests),
+            (Role::RaftMember, "refill", StorePlan::DropRequests),
+            (Role::RaftMember, "refill raft", set_aside),
+        ];
+        for (role, words, expected) in cases {
+            let requests = StoreRequests {
+                refill: words.contains("refill").then(|| "aside-1\nwhy\n".to_owned()),
+                cut: words.contains("cut").then(|| "7\nfolder\nwhy\n".to_owned()),
+                is_of_member: words.contains("raft"),
+            };
+            assert_eq!(StorePlan::of(role, &requests), expected, "{role:?} {words}");
+        }
+    }
+
+    /// The own epoch is 5, and the clock shows 100.
+    #[test]
+    fn the_facts_decide_the_epoch() {
+        use OtherMaster::*;
+        let cases = [
+            ("", None, Some(5), Ok(None)),
+            ("", None, Some(6), Err(IsLater)),
+            ("abort boot", None, Some(6), Err(IsLater)),
+            ("replaced", None, None, Err(IsLater)),
+            ("useFiles", None, Some(6), Ok(Some(100))),
+            ("useFiles", Some(6), Some(6), Err(IsLater)),
+            ("was-slave", None, None, Ok(Some(100))),
+            ("was-slave", Some(4), Some(200), Ok(Some(202))),
+            ("was-slave", Some(5), Some(5), Err(Runs)),
+            ("restored", None, None, Ok(None)),
+            ("restored members", None, Some(6), Ok(Some(100))),
+            ("restored members", Some(6), Some(6), Err(Runs)),
+        ];
+        for (words, of_master, of_any, expected) in cases {
+            let plan = plan(Role::Master, words);
+            let mandate = plan.mandate.expect("a master");
+            let claim = EpochClaim { mandate, own: 5, is_logged: !plan.tables_from_files };
+            let epoch = claim.decide(PeerEpochs { of_master, of_any }, Millis(100));
+            assert_eq!(epoch, expected, "{words} {of_master:?} {of_any:?}");
+        }
+        assert_eq!(plan(Role::Slave, "replaced").mandate, None);
     }
 
     #[test]

@@ -112,7 +112,20 @@ impl Operator {
                     )));
                     let _ = machine.host.disk.write_whole(REFILL_MARKER.as_ref(), b"");
                 }
-                if machine.refusal.take().is_some() {
+                if let Some(why) = machine.refusal.take() {
+                    // With wrong clocks, the earlier of two promotions can have the later epoch.
+                    if why.contains("`echo restored")
+                        && !is_slave(machine)
+                        && brokers.iter().filter(|it| !is_slave(it)).count() == 1
+                        && knows_successor(machine)
+                    {
+                        self.note(EventKind::Note(format!(
+                            "{} is told to stay master",
+                            machine.name
+                        )));
+                        let _ =
+                            skua_store::note_possible_loss(&machine.host.disk, "/store".as_ref());
+                    }
                     machine.start();
                 }
             }
@@ -219,16 +232,32 @@ impl Operator {
             slave.keep_down(edit).await;
             world.sleep(ms).await;
         });
+        let epoch_of = |it: &Machine| {
+            it.running().filter(|it| it.broker.is_master()).map(|it| it.broker.logged_epoch())
+        };
+        let old_epoch = epoch_of(master);
         master.crash(crash);
         if world.one_in(3) {
             let mistake = async {
                 promote.await;
-                world.sleep(world.between(1, self.cluster.plan.fault_ms_max)).await;
+                let (since, had_successor) =
+                    (self.cluster.history().now(), epoch_of(slave) > old_epoch);
+                let hears = async {
+                    while !is_slave(master) && !knows_successor(master) {
+                        world.sleep(200).await;
+                    }
+                    let machine = master.name.clone();
+                    self.note(EventKind::StaleMasterRan { machine, since, had_successor });
+                };
                 let correction = async {
                     master.stop_or_kill().await;
                     demote();
                 };
-                master.keep_down(correction).await;
+                let notices = async {
+                    world.sleep(world.between(1, self.cluster.plan.fault_ms_max)).await;
+                    master.keep_down(correction).await;
+                };
+                tokio::join!(biased; hears, notices);
             };
             self.record(Operation::StaleMaster, mistake).await;
         } else {
@@ -490,4 +519,9 @@ fn member_id(machine: &Machine) -> i64 {
 
 fn is_slave(machine: &Machine) -> bool {
     machine.key("brokerRole").as_deref() == Some("SLAVE")
+}
+
+fn knows_successor(machine: &Machine) -> bool {
+    let last_run = machine.host.disk.read_text("/store/lastRun".as_ref());
+    last_run.ok().flatten().is_some_and(|text| text.contains("replaced"))
 }

@@ -413,6 +413,8 @@ fn a_synchronous_master_and_its_slave() {
 
     // The slave stores its own messages as the master of another name, and may not remove them.
     slave.stop();
+    // With this file the start would be a promotion, which stops the real master.
+    std::fs::remove_file(slave.store().join("lastRun")).expect("its file");
     slave.set(&["brokerName=elsewhere", "brokerId=0", "brokerRole=ASYNC_MASTER"]);
     slave.start_again(Kind::Skua);
     assert_eq!(send(&slave.addr, "pulse", 0, 100_000)["code"], 0);

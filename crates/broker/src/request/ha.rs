@@ -95,7 +95,10 @@ pub(crate) fn status(call: &RequestContext<'_>, request: Command) -> ServiceOutc
         answer
             .fields
             .push(GROUP_ORIGIN_FIELD, broker.runtime.origin().unwrap_or_else(|| "none".to_owned()));
-        answer.fields.push(EPOCH_FIELD, broker.logged_epoch().to_string());
+        // The files of an emptied slave may have the epoch of another log.
+        if broker.is_master() || broker.has_tables_from_log() {
+            answer.fields.push(EPOCH_FIELD, broker.logged_epoch().to_string());
+        }
         return ServiceOutcome::Reply(answer);
     }
     let Some(done) = broker.runtime.group_status() else { return reply(status_of_pair(broker)) };

@@ -26,14 +26,15 @@ use futures_util::{FutureExt, StreamExt};
 use skua_broker::{MasterAddresses, SlaveLinkStatus};
 use skua_config::Settings;
 use skua_protocol::blocking::block_in_place;
-use skua_protocol::body::ClusterInfo;
+use skua_protocol::body::{ClusterInfo, DataVersion};
 use skua_protocol::names::MASTER_ID;
-use skua_protocol::request::GetBrokerClusterInfo;
+use skua_protocol::request::{GetBrokerClusterInfo, QueryDataVersion};
 use skua_protocol::{Command, PhysicalOffset, ReplicaSetId, ResponseCode, json};
 use skua_store::Store;
 use tokio::sync::watch;
 
 use super::link::DisconnectReason;
+use super::pair_epoch::PeerEpochs;
 use super::peer_log::survey;
 use super::slave::SlaveReplicator;
 use super::{ReplicationState, tables};
@@ -44,6 +45,7 @@ use crate::name_servers::NameServers;
 use crate::replica_set::id_at;
 use crate::role::Promotion;
 use crate::runtime::{Instant, RpcClient, Runtime};
+use crate::start_plan::EpochClaim;
 
 /// How long a master with a log waits for name servers, which know the slaves. Without name servers
 /// no new client finds this broker anyway.
@@ -112,7 +114,7 @@ impl SlaveFacts {
 #[derive(Clone)]
 pub(crate) struct SlaveDiscovery {
     runtime: Runtime,
-    client: RpcClient,
+    pub(super) client: RpcClient,
     namesrvs: NameServers,
     cluster: String,
     broker_name: String,
@@ -186,6 +188,21 @@ impl SlaveDiscovery {
         (is_own || !found.is_silent).then_some(is_own)
     }
 
+    /// The latest epoch with which the master at `addr` has registered.
+    pub(super) async fn listed_epoch(&self, addr: &str) -> Option<i64> {
+        let query = &QueryDataVersion {
+            broker_name: self.broker_name.as_str().into(),
+            broker_addr: addr.into(),
+            cluster_name: self.cluster.as_str().into(),
+            broker_id: MASTER_ID,
+        };
+        let ask = |namesrv: String| async move {
+            let asked = self.client.request_with_body(&namesrv, query, "{}", RPC_TIMEOUT_MS);
+            Some(json::from_slice::<DataVersion>(&asked.await.ok()?.1).ok()?.state_version)
+        };
+        join_all(self.namesrvs.now().into_iter().map(ask)).await.into_iter().max()?
+    }
+
     /// The ids and addresses of all other brokers of this name. `None` if no name server answers.
     pub(crate) async fn other_brokers(&self) -> Option<Vec<(i64, String)>> {
         let ask = |namesrv: String| async move {
@@ -222,18 +239,24 @@ impl SlaveDiscovery {
 pub(super) async fn run(
     shared: Arc<ReplicationState>,
     lacks: MissingLog,
-    epoch: Option<i64>,
+    claim: EpochClaim,
     serves: Arc<watch::Sender<bool>>,
 ) {
     let runtime = &shared.runtime;
     let broker = shared.broker.clone();
     let before = shared.store.appended();
     let (slaves, asked) = (&shared.slaves, BTreeSet::new());
-    let mut completion =
-        LogRecoveryFromSlaves { shared: &shared, slaves, lacks, asked, must: slaves.is_filling() };
+    let mut completion = LogRecoveryFromSlaves {
+        shared: &shared,
+        slaves,
+        lacks,
+        claim,
+        asked,
+        must: slaves.is_filling(),
+    };
     completion.take_all().await;
     let promotion = Promotion {
-        epoch: epoch.or(Some(0)),
+        epoch: completion.check_epoch().await.or(Some(0)),
         succession: shared.role.last_run.succession(),
         // The slaves that were asked will follow in a moment.
         slaves_come_ms: (!completion.asked.is_empty()).then_some(SLAVE_CONNECT_TIMEOUT_MS),
@@ -256,6 +279,7 @@ struct LogRecoveryFromSlaves<'a> {
     shared: &'a Arc<ReplicationState>,
     slaves: &'a SlaveDiscovery,
     lacks: MissingLog,
+    claim: EpochClaim,
     /// Slaves that have no more records to give.
     asked: BTreeSet<String>,
     /// True if a slave has messages while this store is empty or incomplete.
@@ -370,6 +394,18 @@ impl LogRecoveryFromSlaves<'_> {
         }
     }
 
+    /// Decides about the epoch again, because further replicas may answer by now. Does not return if
+    /// this broker must not be master.
+    async fn check_epoch(&self) -> Option<i64> {
+        let ReplicationState { runtime, slaves, peers, replica_set, .. } = &**self.shared;
+        let epochs = PeerEpochs::ask(slaves, peers, replica_set, &[]).await;
+        match self.claim.decide(epochs, runtime.now()) {
+            Ok(epoch) => return epoch,
+            Err(other) => other.give_way(self.shared).await,
+        }
+        std::future::pending().await
+    }
+
     fn is_empty(&self) -> bool {
         self.shared.store.appended() == self.shared.store.min_physical_offset()
     }
@@ -441,6 +477,8 @@ impl LogRecoveryFromSlaves<'_> {
         if let Some(id) = id.filter(|_| was_empty && self.must) {
             set.adopt(id).await?;
         }
+        // A copy of the successor's epoch would make this master its equal.
+        self.check_epoch().await;
         // This store is old or lost, and the real one may have had more than this slave.
         let last_run = self.shared.role.last_run.clone();
         runtime.spawn_blocking(move |_| last_run.note_behind()).await?;

@@ -8,6 +8,7 @@ pub(super) mod from_slaves;
 pub(super) mod java;
 mod link;
 mod master;
+pub(super) mod pair_epoch;
 pub(super) mod peer_log;
 mod slave;
 pub(super) mod tables;
@@ -30,9 +31,11 @@ use tokio::sync::{Notify, watch};
 use crate::java_slaves::JavaSlaves;
 use crate::known_master::KnownMaster;
 use crate::peer_auth::PeerAuth;
+use crate::repair_peers::RepairPeers;
 use crate::replica_set::ReplicaSet;
 use crate::role::RoleChanger;
 use crate::runtime::{Runtime, Task};
+use crate::start_plan::EpochClaim;
 pub(crate) use epoch_log::EpochLog;
 use from_slaves::{MissingLog, SlaveDiscovery};
 
@@ -60,9 +63,11 @@ struct ReplicationState {
     grown: AppendNotifier,
     auth: PeerAuth,
     runtime: Runtime,
-    /// Notified when the store must be replaced or truncated, which only a start can do.
+    /// Notified when the store must be replaced or truncated, which only a start can do. Also
+    /// notified when this master was replaced.
     restart: Notify,
     slaves: SlaveDiscovery,
+    peers: Arc<RepairPeers>,
     /// Notified when the master of this slave has asked for the end of the slave's log. A master
     /// does that when it starts.
     master_asked: Notify,
@@ -109,9 +114,8 @@ impl AppendNotifier {
 pub(crate) struct MasterStart {
     pub auth: PeerAuth,
     pub slaves: SlaveDiscovery,
-    pub lacks: Option<MissingLog>,
-    /// The epoch that a promotion by hand begins.
-    pub epoch: Option<i64>,
+    pub peers: Arc<RepairPeers>,
+    pub lacks: Option<(MissingLog, EpochClaim)>,
     /// Set to true when the broker serves in its role.
     pub serves: Arc<watch::Sender<bool>>,
     pub java_slaves: Arc<JavaSlaves>,
@@ -119,9 +123,9 @@ pub(crate) struct MasterStart {
     pub replica_set: Arc<ReplicaSet>,
 }
 
-/// The replication tasks of a broker.
+/// The replication tasks of a broker. They end when this is dropped.
 pub(crate) struct Replication {
-    tasks: Vec<Task>,
+    _tasks: Vec<Task>,
     shared: Arc<ReplicationState>,
 }
 
@@ -152,6 +156,7 @@ impl Replication {
             runtime: runtime.clone(),
             restart: Notify::new(),
             slaves: start.slaves,
+            peers: start.peers,
             master_asked: Notify::new(),
             connected: Notify::new(),
             java_slaves: start.java_slaves,
@@ -174,23 +179,22 @@ impl Replication {
             runtime.spawn(master::listen(shared.clone(), listener)),
             runtime.spawn(follow_while_slave(shared.clone())),
         ];
+        if shared.epoch_log.is_none() {
+            tasks.push(runtime.spawn(pair_epoch::watch(shared.clone())));
+        }
         match start.lacks {
-            Some(lacks) => {
-                let completion = from_slaves::run(shared.clone(), lacks, start.epoch, start.serves);
+            Some((lacks, claim)) => {
+                let completion = from_slaves::run(shared.clone(), lacks, claim, start.serves);
                 tasks.push(runtime.spawn(completion));
             }
             None if shared.epoch_log.is_some() => {}
             None => drop(start.serves.send_replace(true)),
         }
-        Ok(Self { tasks, shared })
+        Ok(Self { _tasks: tasks, shared })
     }
 
     pub(crate) async fn wants_restart(&self) {
         self.shared.restart.notified().await;
-    }
-
-    pub(crate) fn stop(self) {
-        drop(self.tasks);
     }
 }
 

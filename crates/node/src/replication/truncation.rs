@@ -72,14 +72,22 @@ pub(super) async fn cut_back(
         };
         step = search.answered(result);
     };
-    // A master that was restored from an old copy must not make its slave drop days of messages.
-    let own = shared.broker.store_host();
-    if shared.settings.store.slave_refill != SlaveRefill::Diverged
-        && blocking(shared, move |store| copied_span_ms(store, at, own)).await?
-            > CRASH_LOSS_WINDOW_MS
-    {
-        let why = "the master lacks more than a minute of records that this slave has copied";
-        return Ok(TruncationPoint::Refused(Some(why.to_owned())));
+    if shared.settings.store.slave_refill != SlaveRefill::Diverged {
+        let ReplicationState { broker, replica_set, slaves, epoch_log, .. } = &**shared;
+        // That master stops when it hears of this slave's epoch.
+        if let Some(master) = broker.master_address().filter(|_| epoch_log.is_none())
+            && let Ok(Some(epoch)) = replica_set.epoch_at(&slaves.client, &master).await
+            && epoch < broker.logged_epoch()
+            && broker.has_tables_from_log()
+        {
+            return Ok(TruncationPoint::Failed("this slave has records of a later master".into()));
+        }
+        // A master that was restored from an old copy must not make its slave drop days of messages.
+        let own = broker.store_host();
+        if blocking(shared, move |it| copied_span_ms(it, at, own)).await? > CRASH_LOSS_WINDOW_MS {
+            let why = "the master lacks more than a minute of records that this slave has copied";
+            return Ok(TruncationPoint::Refused(Some(why.to_owned())));
+        }
     }
     cut_at(shared, at, format!("the master's log has no records from {at} to {end}")).await?;
     Ok(TruncationPoint::Asked)

@@ -22,19 +22,6 @@ struct KnownFault {
     matches: fn(&Evidence<'_>) -> bool,
 }
 
-/// All that follows when acknowledged records leave the log.
-const LOSS: &[Anomaly] = &[
-    LostMessage,
-    SkippedMessage,
-    LostChange,
-    OffsetConflict,
-    OutOfOrder,
-    OffsetRewind,
-    Redelivery,
-    TwoHolders,
-    StaleRead,
-    DuplicateWrite,
-];
 /// All that follows when brokers do not come back.
 const OUTAGE: &[Anomaly] = &[
     NoRecovery,
@@ -94,12 +81,6 @@ const KNOWN_FAULTS: &[KnownFault] = &[
                 && it.logged(0, EVER, "no producer of the group to ask")
                 && it.logged(0, EVER, "no producer has decided in transactionCheckMax rounds")
         },
-    },
-    KnownFault {
-        name: "the replaced master of a pair serves again",
-        seed: Some(20000000000072),
-        anomalies: LOSS,
-        matches: |it| it.is_near(Operation::StaleMaster),
     },
     KnownFault {
         name: "refused credentials of the bucket stop a start",

@@ -290,6 +290,64 @@ fn a_replaced_master_serves_again_only_as_its_error_says() {
 }
 
 #[test]
+fn a_replaced_master_hears_of_that_from_any_server_that_knows() {
+    for witness in ["successor", "slave", "name server"] {
+        for keeps_running in [false, true] {
+            scenario(|sim| {
+                let [old, new] = sim.pair("ASYNC_MASTER", "");
+                let (slave, name_server) =
+                    (sim.broker("brokerRole=SLAVE brokerId=2"), sim.first_name_server());
+                send(&old, "old", 3);
+                sim.until("both slaves in the file", || {
+                    old.exists("/store/members")
+                        && old.read_text("/store/members").lines().count() == 2
+                });
+                sim.wait_same_logs([&old, &new, &slave]);
+                sim.until("the flush", || {
+                    old.inside().store.flushed_offset() == old.inside().store.appended()
+                });
+                let others =
+                    [("successor", &new), ("slave", &slave), ("name server", &name_server)];
+                others.iter().for_each(|(_, other)| sim.cut(&old, other));
+                if !keeps_running {
+                    old.cut_power();
+                }
+                promote_by_hand(&new);
+                slave.crash();
+                sim.wait_same_logs([&new, &slave]);
+                sim.heal_network();
+                others.iter().filter(|it| it.0 != witness).for_each(|it| sim.cut(&old, it.1));
+                old.launch();
+                assert!(old.refusal().contains("this master was replaced"), "{witness}");
+                assert_eq!(
+                    old.logged("this master stops"),
+                    usize::from(keeps_running),
+                    "{witness}"
+                );
+                assert_eq!(new.send(TOPIC), Success);
+            });
+        }
+    }
+}
+
+#[test]
+fn the_later_of_two_promotions_wins_without_replication_between_them() {
+    scenario(|sim| {
+        let [first, second] = sim.pair("ASYNC_MASTER", "");
+        send(&first, "old", 3);
+        first.wait_followed();
+        first.stop();
+        promote_by_hand(&second);
+        second.stop();
+        first.set("brokerRole=SLAVE brokerId=1");
+        first.start();
+        promote_by_hand(&first);
+        second.launch();
+        assert!(second.refusal().contains("this master was replaced"));
+    });
+}
+
+#[test]
 fn a_failed_write_pauses_nobody() {
     scenario(|sim| {
         let broker = sim.broker("");

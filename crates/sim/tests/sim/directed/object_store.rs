@@ -852,6 +852,7 @@ fn two_masters_destroy_nothing_and_are_reported() {
         old.wait_followed();
         // The old master would stop if it heard of the new one.
         sim.cut(&old, &new);
+        sim.cut(&old, &sim.first_name_server());
         promote_by_hand(&new);
         for _ in 0..3 {
             old.send_many(TOPIC, 1, 20);
@@ -896,6 +897,7 @@ fn a_restart_ends_the_report_of_another_master_that_has_stopped() {
         move_out(sim, &old, &[&new]);
         old.wait_followed();
         sim.cut(&old, &new);
+        sim.cut(&old, &sim.first_name_server());
         promote_by_hand(&new);
         sim.until("a report", || {
             new.send_many(TOPIC, 2, 30);

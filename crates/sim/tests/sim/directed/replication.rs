@@ -30,7 +30,11 @@ fn switch(id: i64, to: &Server) -> Command {
 fn fixed(sim: &Scenario) -> Replicas {
     let [master, slave] = sim.pair("SYNC_MASTER", "");
     let (others, handover) = (vec![slave.clone()], switch(1, &slave));
-    let depose = Box::new(move || promote_by_hand(&slave));
+    let (sim, old) = (sim.clone(), master.clone());
+    let depose = Box::new(move || {
+        sim.cut(&old, &sim.first_name_server());
+        promote_by_hand(&slave);
+    });
     Replicas { master, others, late: FlushSlaveTimeout, handover, depose }
 }
 
