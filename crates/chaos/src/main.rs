@@ -7,7 +7,6 @@ mod client;
 mod cluster;
 mod disk;
 mod history;
-mod known_faults;
 mod machine;
 mod nemesis;
 mod network;

@@ -1,16 +1,15 @@
 //! Runs one plan and checks its history. The working folder gets all files.
 
-use std::collections::BTreeSet;
 use std::{fs, panic, process, thread};
 
 use skua_checker::{Anomaly, ClusterConfig, Event, EventKind};
 
 use crate::cluster::Cluster;
 use crate::disk::Disk;
+use crate::nemesis;
 use crate::plan::{Plan, Profile};
 use crate::system::{retry, sleep_ms};
 use crate::workload::{Workload, admin, auditor, hostile};
-use crate::{known_faults, nemesis};
 
 /// The limit for each step of a start or a recovery. It is far more than a busy machine needs.
 pub(crate) const RECOVERY_TIMEOUT_MS: u64 = 90_000;
@@ -108,28 +107,19 @@ fn judge(cluster: &Cluster, events: &[Event]) -> bool {
         count(|it| matches!(it, EventKind::Acknowledged { .. })),
         count(|it| matches!(it, EventKind::Delivered(_)))
     );
-    let (mut known, mut unexplained) = (BTreeSet::new(), Vec::new());
-    for violation in skua_checker::check(events, &config) {
-        match known_faults::explain(&cluster.plan, events, &violation) {
-            Some(name) => _ = known.insert(name),
-            None => unexplained.push(violation),
-        }
-    }
-    known.iter().for_each(|name| println!("  known fault: {name}"));
-    if !unexplained.is_empty() {
-        println!("  {} violations, the worst first:", unexplained.len());
-        unexplained.iter().take(PRINTED_VIOLATIONS_MAX).for_each(|it| println!("    {it}"));
+    let violations = skua_checker::check(events, &config);
+    if !violations.is_empty() {
+        println!("  {} violations, the worst first:", violations.len());
+        violations.iter().take(PRINTED_VIOLATIONS_MAX).for_each(|it| println!("    {it}"));
         return false;
     }
-    cluster.plan.profile != Profile::Planted || finds_planted_loss(&cluster.plan, events, config)
+    cluster.plan.profile != Profile::Planted || finds_planted_loss(events, config)
 }
 
-/// Shows that a power cut loses writes here, that the checker sees it, and that no known fault hides it.
-fn finds_planted_loss(plan: &Plan, events: &[Event], config: ClusterConfig) -> bool {
+/// Shows that a power cut loses writes here, and that the checker sees it.
+fn finds_planted_loss(events: &[Event], config: ClusterConfig) -> bool {
     let mut lost = skua_checker::check(events, &ClusterConfig { is_sync_flush: true, ..config });
-    lost.retain(|it| {
-        it.anomaly == Anomaly::LostMessage && known_faults::explain(plan, events, it).is_none()
-    });
+    lost.retain(|it| it.anomaly == Anomaly::LostMessage);
     println!("  {} lost messages by the guarantees of SYNC_FLUSH; there must be some", lost.len());
     !lost.is_empty()
 }

@@ -14,7 +14,7 @@ use skua_protocol::Millis;
 use skua_raft::RaftOptions;
 use skua_remoting::ServerCheck;
 use skua_store::{StoreControl, WorkerStep, check_start, check_tables};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use crate::acting::ActingMasterTasks;
 use crate::deletion_notices::DeletionNotices;
@@ -117,7 +117,7 @@ impl BrokerNode {
     /// Builds the parts of the node, and carries the plan out.
     async fn run<Ports>(
         runtime: &Runtime,
-        OpenedStore { control, name_servers, copies, replica_set, client, slaves, .. }: OpenedStore,
+        OpenedStore { control, name_servers, copies, replica_set, client, closed, slaves, .. }: OpenedStore,
         PlannedStart { settings, store_host, address, auth, group, facts, plan }: PlannedStart,
         open_ports: impl AsyncFnOnce(ServingContext<'_>) -> anyhow::Result<Ports>,
     ) -> anyhow::Result<(Self, Ports)> {
@@ -254,6 +254,7 @@ impl BrokerNode {
             // Requests wait for a short time, until the broker has its role.
             broker.forward_to_master();
         }
+        broker.set_filling(plan.first_step == FirstStep::Follow && facts.is_log_empty);
         broker.follow_store();
 
         let raft = match group.zip(net) {
@@ -366,6 +367,7 @@ impl BrokerNode {
             client,
             requests: outbound.registrations.clone(),
             notices,
+            closed,
             role: role.clone(),
         };
         let registrar = Registrar::start(parts, name_servers, online);
@@ -504,6 +506,8 @@ struct OpenedStore {
     /// `None` in a Raft group.
     replica_set: Option<Arc<ReplicaSet>>,
     client: RpcClient,
+    /// Notified when a connection of `client` ends.
+    closed: Arc<Notify>,
     slaves: SlaveDiscovery,
     has_raft_state: bool,
     run: RunFacts,
@@ -591,7 +595,9 @@ async fn open_store(
     if ends_at.is_some() {
         refill::truncation_done(disk, &root)?;
     }
-    let client = runtime.client();
+    let closed = Arc::<Notify>::default();
+    let client =
+        runtime.client_with(RpcOptions { closed: Some(closed.clone()), ..RpcOptions::default() });
     let slaves = SlaveDiscovery::new(
         runtime.clone(),
         client.clone(),
@@ -605,6 +611,7 @@ async fn open_store(
         copies,
         replica_set,
         client,
+        closed,
         slaves,
         has_raft_state,
         run,

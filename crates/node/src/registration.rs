@@ -35,7 +35,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// The time limit of a probe.
 const PROBE_TIMEOUT_MS: u64 = 2_000;
-/// How often a slave without a master asks for its address.
+/// How often a slave without a master asks for its address. Closed connections cause no more
+/// registrations than that either.
 const MASTER_LOOKUP_INTERVAL: Duration = Duration::from_secs(2);
 /// The most registrations that wait for a slow name server. If there are more, it gets one with
 /// everything instead.
@@ -75,6 +76,8 @@ pub(crate) struct RegistrarDependencies {
     pub runtime: Runtime,
     pub broker: Arc<Broker>,
     pub client: RpcClient,
+    /// Notified when a connection of `client` ends.
+    pub closed: Arc<Notify>,
     pub requests: Arc<RegistrationRequests>,
     pub notices: DeletionNotices,
     pub role: Arc<RoleChanger>,
@@ -306,6 +309,11 @@ async fn rounds(
             biased;
             () = requests.changed.notified() => false,
             () = runtime.sleep_until(due) => true,
+            // A name server forgets a broker whose connection ends.
+            () = parts.closed.notified() => {
+                whole_due = whole_due.min(last_whole + MASTER_LOOKUP_INTERVAL);
+                continue;
+            }
             () = links.list.changed() => {
                 links.follow_list(&parts);
                 retry = RETRY_DELAY;

@@ -96,6 +96,8 @@ pub struct RpcOptions {
     pub connect_timeout_ms: Option<u64>,
     /// Set if the requests are those of a proxy's clients.
     pub proxied: Option<ProxiedOptions>,
+    /// Notified when a connection ends. Not for a proxy's clients.
+    pub closed: Option<Arc<tokio::sync::Notify>>,
 }
 
 /// Options for the requests that a proxy sends for its clients.

@@ -106,8 +106,11 @@ impl ClusterBackend {
                 }
             }))
         });
-        let to_brokers =
-            RpcOptions { check, connect_timeout_ms: Some(CONNECT_TIMEOUT_MS), proxied: None };
+        let to_brokers = RpcOptions {
+            check,
+            connect_timeout_ms: Some(CONNECT_TIMEOUT_MS),
+            ..RpcOptions::default()
+        };
         let own = runtime.client_with(to_brokers.clone());
         Self(Arc::new(ClusterState {
             runtime: runtime.clone(),

@@ -105,7 +105,15 @@ impl Operator {
             let brokers = &self.cluster.servers.brokers();
             for machine in brokers {
                 let link = machine.running().and_then(|running| running.broker.link_to_master());
-                if link.and_then(|link| link.error).is_some_and(|text| text.contains("`touch ")) {
+                let error = link.and_then(|link| link.error).unwrap_or_default();
+                if error.contains("no record in common")
+                    && self.cluster.plan.faults.contains(&Fault::CopyRestored)
+                {
+                    assert!(error.contains("`skua store set-aside`"), "no way out in: {error}");
+                    machine.lose_store();
+                    machine.start();
+                }
+                if error.contains("`touch ") {
                     self.note(EventKind::Note(format!(
                         "{} is told to fill its store again",
                         machine.name
@@ -303,6 +311,8 @@ impl Operator {
             // Another fault could take that broker away before this one has its messages.
             let is_kept = cluster.plan.faults.iter().all(|fault| *fault == Fault::CopyRestored)
                 && !cluster.plan.has(Feature::CrashesInRecovery)
+// The copy can end before the first file of that broker.
+&& !cluster.plan.has(Feature::FilesExpire)
                 && cluster.replicas().iter().any(has_all);
             let lacks_since = (!is_kept).then_some(copied_at);
             self.note(EventKind::Restored { machine: machine.name.clone(), lacks_since });

@@ -234,12 +234,13 @@ impl Network for SimRuntime {
     fn caller(&self, options: RpcOptions) -> Arc<dyn RpcTransport> {
         let handler = options.proxied.as_ref().and_then(|proxied| proxied.handler.clone());
         let process = self.process.clone();
-        let pool =
+        let mut pool =
             ConnectionPool::new(&self.ports, &self.process, self.endpoint(false), move |request| {
                 if let Some(handler) = &handler {
                     crate::wire::serve_notice(&process, handler.clone(), request);
                 }
             });
+        pool.closed = options.closed.clone().unwrap_or_default();
         let calls =
             RpcState { shared: self.clone(), pool, options, registered: RefCell::default() };
         Arc::new(SimRpcTransport(SendWrapper::new(calls)))

@@ -363,6 +363,8 @@ pub struct ConnectionPool {
     open: RefCell<BTreeMap<SocketAddr, Rc<Connection>>>,
     /// Gets the requests of servers.
     notices: Rc<dyn Fn(Command)>,
+    /// Notified when the other side or the network ends a connection.
+    pub(crate) closed: Arc<tokio::sync::Notify>,
 }
 
 /// A client's end of a connection.
@@ -382,7 +384,7 @@ impl ConnectionPool {
         notices: impl Fn(Command) + 'static,
     ) -> Self {
         let (ports, process, notices) = (ports.clone(), process.clone(), Rc::new(notices));
-        Self { ports, process, endpoint, open: RefCell::default(), notices }
+        Self { ports, process, endpoint, open: RefCell::default(), notices, closed: Arc::default() }
     }
 
     pub(crate) fn call_at_once(&self, to: SocketAddr, request: Command) -> Option<Command> {
@@ -407,6 +409,7 @@ impl ConnectionPool {
         let connection = Rc::new(Connection { socket, waiting, is_checked: Cell::new(false) });
         self.open.borrow_mut().insert(to, connection.clone());
         let (read, notices) = (Rc::downgrade(&connection), self.notices.clone());
+        let closed = self.closed.clone();
         self.process.spawn(poll_fn(move |context| {
             while let Some(connection) = read.upgrade() {
                 match std::task::ready!(connection.socket.poll_next(context)) {
@@ -418,6 +421,7 @@ impl ConnectionPool {
                     }
                     None => {
                         connection.waiting.take();
+                        closed.notify_one();
                         break;
                     }
                 }

@@ -14,8 +14,8 @@ use skua_node::runtime::{
     ProxiedOptions, RpcOptions, RpcTransport, Runtime, ScopedFuture,
 };
 use skua_protocol::memory::MemoryBudget;
-use skua_protocol::service::BoxFuture;
-use skua_protocol::{Command, Millis};
+use skua_protocol::service::{BoxFuture, ConnectionId, Peer, Service, ServiceOutcome};
+use skua_protocol::{Command, Millis, ResponseCode};
 use skua_raft::RaftOptions;
 use skua_remoting::tls::{ClientTls, ServerTls};
 use skua_remoting::{
@@ -162,13 +162,15 @@ impl Network for TcpNetwork {
     }
 
     fn caller(&self, options: RpcOptions) -> Arc<dyn RpcTransport> {
-        let RpcOptions { check, connect_timeout_ms, proxied } = options;
+        let RpcOptions { check, connect_timeout_ms, proxied, closed } = options;
         let connect_timeout_ms = connect_timeout_ms.unwrap_or(self.calls.connect_timeout_ms);
         let own = ClientOptions { check, connect_timeout_ms, ..self.calls.clone() };
         let Some(ProxiedOptions { holder, hook, handler }) = proxied else {
             let limits =
                 TransportLimits { frame_len_max: RESPONSE_LEN_MAX, ..TransportLimits::default() };
-            return Arc::new(RemotingTransport(Client::new(ClientOptions { limits, ..own })));
+            let handler = Arc::new(CloseListener(closed.unwrap_or_default()));
+            let client = Client::with_handler(ClientOptions { limits, ..own }, handler);
+            return Arc::new(RemotingTransport(client));
         };
         let proxied_for = Some(ProxiedClient { holder, pools: MemoryLimits::get().pools.clone() });
         let options = ClientOptions { hook, proxied_for, ..own };
@@ -203,6 +205,19 @@ impl Listener for PeerListener {
             });
             Ok(AcceptedConnection { remote, local, stream })
         })
+    }
+}
+
+/// Reports the end of each outbound connection, and refuses the requests of servers.
+struct CloseListener(Arc<tokio::sync::Notify>);
+
+impl Service for CloseListener {
+    fn serve(self: Arc<Self>, _: &Arc<dyn Peer>, _: Command, _: Millis) -> ServiceOutcome {
+        ServiceOutcome::Reply(Command::response(ResponseCode::RequestCodeNotSupported))
+    }
+
+    fn closed(&self, _: ConnectionId, _: Millis) {
+        self.0.notify_one();
     }
 }
 

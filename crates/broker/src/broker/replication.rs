@@ -61,6 +61,16 @@ impl Broker {
         self.slave().set_view(view, &*self.runtime);
     }
 
+    /// A slave that is being filled asks its master for the offsets of groups, until it has applied the
+    /// records that it has at the end of that time.
+    pub fn set_filling(&self, is_filling: bool) {
+        use std::sync::atomic::Ordering::SeqCst;
+        if self.slave_state.is_filling.load(SeqCst) != is_filling {
+            self.metadata_log().follow_up_to(crate::tables::records_in(&self.store));
+            self.slave_state.is_filling.store(is_filling, SeqCst);
+        }
+    }
+
     /// Handles new progress of a slave, or the end of its link.
     pub fn slaves_changed(&self) {
         if self.replication.update_high_watermark(self) {

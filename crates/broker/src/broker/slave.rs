@@ -16,6 +16,8 @@ use crate::tables::MetadataTables;
 #[derive(Default)]
 pub(crate) struct SlaveState {
     sees_master: AtomicBool,
+    /// This slave has started empty, and still lacks a part of its master's log.
+    pub is_filling: AtomicBool,
     /// A Java master's table has the topics of all records before this offset.
     pub topics_known_until: AtomicU64,
     /// Until this time a new master waits for slaves, although none is connected.
@@ -82,6 +84,12 @@ impl SlaveStatus<'_> {
     #[inline]
     pub(crate) fn has_old_queues(&self) -> bool {
         self.tables.lacks_records() && self.role.is_slave()
+    }
+
+    /// Whether the offsets of groups at this slave may be of any age.
+    pub(crate) fn lacks_offsets(&self) -> bool {
+        self.role.is_slave() && self.slave_state.is_filling.load(Ordering::SeqCst)
+            || self.has_old_queues()
     }
 
     /// Whether this slave's master is a RocketMQ broker.

@@ -168,7 +168,11 @@ fn serve(
         let is_own = has_own_copy(broker, code) && !forwarded::is_forwarded(&request);
         return if is_own { run(call, &row, request) } else { forward::serve(call, request) };
     }
-    if asks_deleted_queue(broker, &row, &request) {
+    if asks_deleted_queue(broker, &row, &request)
+        || code == RequestCode::QueryConsumerOffset
+            && broker.slave().lacks_offsets()
+            && !broker.is_acting(now)
+    {
         return forward::serve(call, request);
     }
     // One-way commits promise nothing, so a slave accepts them and passes them to the master later.

@@ -5,7 +5,8 @@ use skua_protocol::PhysicalOffset;
 use skua_protocol::record::{MAGIC_END_OF_FILE, PeekedRecord, Record, RecordError, next};
 use skua_store::{ReadError, Store};
 
-const NO_COMMON_RECORD_ERROR: &str = "the logs have no record in common";
+const NO_COMMON_RECORD_ERROR: &str = "the logs have no record in common. Decide which broker is \
+    right. Stop the other one, run `skua store set-aside` there, and start it as a slave";
 /// Bytes of the log in one read.
 const READ_CHUNK_BYTES: usize = 1 << 20;
 

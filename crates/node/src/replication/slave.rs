@@ -406,6 +406,9 @@ impl SlaveReplicator {
                 if has_all && shared.epoch_log.is_none() && !self.is_master {
                     shared.role.note_ready();
                 }
+                if link.master_log().is_none_or(|log| store.dispatched().0 >= log.end) {
+                    shared.broker.set_filling(false);
+                }
                 self.news.send_if_modified(|news| {
                     news.is_java = !link.is_skua();
                     !std::mem::replace(&mut news.follows, true)

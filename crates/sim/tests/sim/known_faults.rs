@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use skua_checker::Anomaly::{self, *};
-use skua_checker::{Event, EventKind, Impairment, Mode, Operation, Violation};
+use skua_checker::{Event, EventKind, Operation, Violation};
 use skua_sim::plan::{ConsumeMode, Fault, SimulationPlan};
 use skua_sim::run::{RunOutcome, run};
 
@@ -46,15 +46,6 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         seed: Some(6000000008949),
         anomalies: &[FailedCommand],
         matches: |it| it.says("Degraded(Archived): the log is not copied"),
-    },
-    KnownFault {
-        name: "a slave cannot follow a master that was restored to before its first file",
-        seed: Some(761),
-        anomalies: OUTAGE,
-        matches: |it| {
-            it.plan.faults.contains(&Fault::CopyRestored)
-                && it.logged(EVER, EVER, "the logs have no record in common")
-        },
     },
     KnownFault {
         name: "a drain waits for a group that keeps its own offsets",
@@ -121,18 +112,6 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         },
     },
     KnownFault {
-        name: "a slave cannot find a master whose connections to the name servers were reset",
-        seed: Some(19000000266991),
-        anomalies: &[Unavailable],
-        matches: |it| {
-            it.plan.mode() == Mode::SyncPair
-                && it.has_network_fault(35_000, 0)
-                && it.has(35_000.min(it.violation.at - 1), 0, |what| {
-                    matches!(what, EventKind::Started { .. })
-                })
-        },
-    },
-    KnownFault {
         name: "a thread with deadlines syncs the log after damage or a failed read",
         seed: Some(2000000004091),
         anomalies: &[Panic],
@@ -175,12 +154,6 @@ impl Evidence<'_> {
         self.has(EVER, 9000, |what| *what == EventKind::Operator { operation, is_done: false })
             && self
                 .has(60_000, EVER, |what| *what == EventKind::Operator { operation, is_done: true })
-    }
-
-    fn has_network_fault(&self, before: i64, after: i64) -> bool {
-        self.has(before, after, |what| {
-            matches!(what, EventKind::Impaired { how: Impairment::Network, .. })
-        })
     }
 }
 

@@ -250,3 +250,28 @@ fn a_slave_with_async_flush_acknowledges_without_its_disk() {
         assert_eq!(master.send(TOPIC), Success);
     });
 }
+
+#[test]
+fn a_broker_registers_again_when_its_connection_to_a_name_server_ends() {
+    scenario(|sim| {
+        let (broker, name_server) = (sim.broker(""), sim.first_name_server());
+        sim.sleep(3000);
+        name_server.kill();
+        name_server.launch();
+        sim.sleep(10);
+        sim.within(3000, "the registration", || name_server.id_of(&broker).is_some());
+    });
+}
+
+#[test]
+fn a_slave_that_is_being_filled_gives_no_offset_of_its_own() {
+    scenario(|sim| {
+        let master = sim.broker("");
+        master.send_many(TOPIC, 10, 10);
+        master.create_group("G");
+        master.commit("G", TOPIC, 7);
+        // Nobody listens there, so the slave stays empty.
+        let slave = sim.broker(&format!("{SLAVE_CONF} haMasterAddress={}:1", master.addr().ip()));
+        assert_eq!(slave.committed("G", TOPIC), Some(7));
+    });
+}
