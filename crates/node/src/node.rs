@@ -40,7 +40,7 @@ use crate::role_requests;
 use crate::routes::RouteCache;
 use crate::runtime::{RpcClient, RpcOptions, Runtime, Task, Thread};
 use crate::start_plan::{ConfiguredRole, EpochClaim, FirstStep, StartFacts, StartPlan, StorePlan};
-use crate::switch::{self, MasterSwitch};
+use crate::switch::MasterSwitch;
 use crate::text::host_and_port;
 use crate::tiered::{self, UploadTask};
 
@@ -345,15 +345,17 @@ impl BrokerNode {
             });
         let member = parts.map(|parts| ControllerElector::start(parts, address)).transpose()?;
         let switch = replication.is_some().then(|| {
-            Arc::new(MasterSwitch::new(switch::SwitchDependencies {
+            Arc::new(MasterSwitch {
                 runtime: runtime.clone(),
-                role: Arc::downgrade(&role),
+                role: role.clone(),
                 store: store.clone(),
                 replicas,
                 client: client.clone(),
                 name_servers: name_servers.clone(),
                 elections: member.as_ref().map(ControllerElector::elections),
-            }))
+                busy: Default::default(),
+                stops: Default::default(),
+            })
         });
         let admin = raft.as_ref().map(RaftElector::control);
         let serving =

@@ -100,7 +100,7 @@ enum RegistrationScope {
 }
 
 struct RegistrationJob {
-    /// `None` if there are only new deletions.
+    /// `None` if no topic has changed.
     registration: Option<Arc<Registration>>,
     content: RegistrationScope,
     /// A master's deletions of topics, if the name server may lack them.
@@ -288,9 +288,6 @@ async fn rounds(
     let mut retry = RETRY_DELAY;
     let mut whole_due = runtime.instant();
     let mut last_whole = whole_due;
-    // The number of registrations, and how many of them all name servers have finished.
-    let mut sent = 0;
-    let told = Arc::new(watch::Sender::new(0));
     let mut announced = None;
     let own_addresses = Arc::<OwnAddresses>::default();
     loop {
@@ -342,17 +339,6 @@ async fn rounds(
         // After the topics, so that no new topic is registered without the deletion of its old one.
         let before = std::mem::replace(&mut announced, broker.deletions_to_announce());
         let deletions = announced.clone().filter(|_| timed || missed || announced != before);
-        if registration.is_none() && deletions.is_none() {
-            // An earlier registration that is still on its way may contain the change.
-            let (requests, mut told) = (requests.clone(), told.subscribe());
-            runtime.detach(async move {
-                if told.wait_for(|told| *told >= sent).await.is_ok() {
-                    raise(&requests.done, number);
-                }
-            });
-            continue;
-        }
-        sent += 1;
         let mut waiting = Vec::new();
         for NameServerLink { server, jobs, .. } in &links.all {
             let (done, waits) = oneshot::channel();
@@ -368,11 +354,10 @@ async fn rounds(
             }
             waiting.push(waits);
         }
-        let (requests, told) = (requests.clone(), told.clone());
+        let requests = requests.clone();
         runtime.detach(async move {
             join_all(waiting).await;
-            raise(&told, sent);
-            raise(&requests.done, number);
+            requests.done.send_modify(|done| *done = number.max(*done));
         });
     }
 }
@@ -406,15 +391,6 @@ impl OwnAddresses {
     }
 }
 
-/// Sets `mark` to `to`, unless it is greater already.
-fn raise(mark: &watch::Sender<u64>, to: u64) {
-    mark.send_if_modified(|mark| {
-        let is_later = to > *mark;
-        *mark = to.max(*mark);
-        is_later
-    });
-}
-
 /// Sends the registrations to one name server, one after the other.
 async fn tell(
     server: Arc<NameServer>,
@@ -441,6 +417,10 @@ async fn tell(
             }
         };
         let Some(job) = job else { return };
+        if job.registration.is_none() && job.deletions.is_none() {
+            // This job only waits for the earlier ones, which may contain its change.
+            continue;
+        }
         if was_well == Some(false) && matches!(job.content, RegistrationScope::Changes) {
             // A success would hide that the name server has missed earlier changes.
             continue;

@@ -11,7 +11,7 @@
 
 mod java_takeover;
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use skua_broker::{LogCompleteness, MasterAddresses, Role};
@@ -28,7 +28,7 @@ use tokio::sync::{Mutex, watch};
 use crate::elector::controller::ManualElections;
 use crate::last_run::Verdict;
 use crate::name_servers::NameServers;
-use crate::role::{BROKER_STOPPING_ERROR, ClosedLog, HandoverError, Promotion, RoleChanger};
+use crate::role::{ClosedLog, HandoverError, Promotion, RoleChanger};
 use crate::runtime::{RpcClient, Runtime};
 use crate::text::with_causes;
 use java_takeover::JavaTakeover;
@@ -52,43 +52,27 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The pause before a question or the saving of a role is repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// The parts of the node that a switch uses.
-pub(crate) struct SwitchDependencies {
+pub(crate) struct MasterSwitch {
     pub runtime: Runtime,
-    pub role: Weak<RoleChanger>,
+    pub role: Arc<RoleChanger>,
     pub store: Arc<Store>,
     pub replicas: Arc<Replicas>,
     pub client: RpcClient,
     pub name_servers: NameServers,
     /// Set in controller mode.
     pub elections: Option<ManualElections>,
-}
-
-pub(crate) struct MasterSwitch {
-    parts: SwitchDependencies,
     /// Held while a role is moved.
-    busy: Mutex<()>,
-    stops: watch::Sender<bool>,
+    pub busy: Mutex<()>,
+    /// True when this broker stops.
+    pub stops: watch::Sender<bool>,
 }
 
 impl MasterSwitch {
-    pub(crate) fn new(parts: SwitchDependencies) -> Self {
-        Self { parts, busy: Mutex::default(), stops: watch::Sender::new(false) }
-    }
-
-    fn role(&self) -> Result<Arc<RoleChanger>, String> {
-        self.parts.role.upgrade().ok_or_else(|| BROKER_STOPPING_ERROR.to_owned())
-    }
-
-    fn steps<'a>(&'a self, role: &'a Arc<RoleChanger>) -> PairSwitchSteps<'a> {
-        PairSwitchSteps { runtime: &self.parts.runtime, role, store: &self.parts.store }
-    }
-
     /// For a broker that stops. A slave that takes over from RocketMQ gives the routes back, and
     /// forwards until clients have them.
     pub(crate) async fn stop(&self) {
         self.stops.send_replace(true);
-        if self.role().is_ok_and(|role| role.broker.leadership().takeover.is_some()) {
+        if self.role.broker.leadership().takeover.is_some() {
             drop(self.busy.lock().await);
         }
     }
@@ -96,28 +80,14 @@ impl MasterSwitch {
     /// Does the master's part. If the master is RocketMQ, its slave does both parts.
     pub(crate) async fn hand_over(&self, asked: HandOver) -> Result<HandOverResponse, String> {
         let _busy = self.busy.try_lock().map_err(|_| "another change of roles is running")?;
-        let role = self.role()?;
         let millis = |ms: Option<i64>| Some(Duration::from_millis(u64::try_from(ms?).ok()?));
         let catch_up = millis(asked.timeout_millis).unwrap_or(CATCH_UP_TIMEOUT);
-        let SwitchDependencies { runtime, store, client, name_servers, elections, .. } =
-            &self.parts;
+        let Self { runtime, role, elections, .. } = self;
         if let Some(refresh) = millis(asked.client_refresh_millis)
             && let Some(master) = role.broker.master_address()
             && role.broker.role() == Role::Slave(asked.broker_id)
         {
-            let (elections, stops) = (elections.as_ref(), self.stops.subscribe());
-            let (role, id) = (&role, asked.broker_id);
-            let takeover = JavaTakeover {
-                runtime,
-                role,
-                store,
-                client,
-                name_servers,
-                elections,
-                stops,
-                id,
-                master,
-            };
+            let takeover = JavaTakeover { switch: self, id: asked.broker_id, master };
             return takeover.run(catch_up, refresh).await;
         }
         if !role.broker.is_master() {
@@ -133,18 +103,16 @@ impl MasterSwitch {
             });
         }
         let (id, slave) = (asked.broker_id, asked.slave_address);
-        self.wait_held(id, catch_up, || {
-            self.parts.store.appended().0.saturating_sub(LAG_BYTES_MAX)
-        })
-        .await?;
+        self.wait_held(id, catch_up, || self.store.appended().0.saturating_sub(LAG_BYTES_MAX))
+            .await?;
 
         tracing::info!(slave = id, "requests wait while the role of master moves to the slave");
-        match role.hand_over(|log| self.appoint(&role, (id, &slave), log)).await {
+        match role.hand_over(|log| self.appoint((id, &slave), log)).await {
             Ok((taken, log)) => {
                 let (ha, address) = (Some(taken.ha_address.to_string()), Some(slave.to_string()));
                 role.set_master(None, MasterAddresses { ha, address });
                 role.follow(id).await;
-                let waited_millis = self.parts.runtime.elapsed(log.since).as_millis() as i64;
+                let waited_millis = self.runtime.elapsed(log.since).as_millis() as i64;
                 tracing::info!(master = %slave, waited_millis, "the role was moved");
                 Ok(HandOverResponse {
                     master_address: slave,
@@ -169,25 +137,24 @@ impl MasterSwitch {
     /// take over.
     async fn appoint(
         &self,
-        role: &Arc<RoleChanger>,
         (id, addr): (i64, &str),
         log: ClosedLog,
     ) -> Result<(TakeOverResponse, ClosedLog), HandoverError> {
         if !log.was_idle {
             return Err(HandoverError::NothingDone("earlier requests do not end".to_owned()));
         }
-        let held = self.wait_held(id, log.time_left(&self.parts.runtime), || log.end.0).await;
+        let held = self.wait_held(id, log.time_left(&self.runtime), || log.end.0).await;
         held.map_err(HandoverError::NothingDone)?;
-        let kind = role.broker.current_settings().store.broker_role;
+        let kind = self.role.broker.current_settings().store.broker_role;
         let take_over = TakeOver {
-            master_address: role.broker.unregistration().broker_addr,
+            master_address: self.role.broker.unregistration().broker_addr,
             offset: log.end.0 as i64,
             broker_role: text(kind).into(),
         };
-        let taken = match self.steps(role).save(BrokerRole::Slave, id).await {
+        let taken = match self.save(BrokerRole::Slave, id).await {
             Ok(()) => {
                 let request = Command::request(&take_over);
-                let answer = self.steps(role).ask(&self.parts.client, addr, request).await;
+                let answer = self.ask(addr, request).await;
                 answer.and_then(|it| {
                     it.header().map_err(|error| HandoverError::Unknown(error.to_string()))
                 })
@@ -195,7 +162,7 @@ impl MasterSwitch {
             Err(cause) => Err(HandoverError::NothingDone(cause)),
         };
         if matches!(taken, Err(HandoverError::NothingDone(_)))
-            && let Err(error) = self.steps(role).save(kind, MASTER_ID).await
+            && let Err(error) = self.save(kind, MASTER_ID).await
         {
             skua_coverage::error!(error, "the role for the next start cannot be saved");
         }
@@ -209,11 +176,11 @@ impl MasterSwitch {
         limit: Duration,
         wanted: impl Fn() -> u64,
     ) -> Result<(), String> {
-        let runtime = &self.parts.runtime;
+        let runtime = &self.runtime;
         let began = runtime.instant();
         loop {
-            let end = self.parts.store.appended().0;
-            let views = self.parts.replicas.views(end);
+            let end = self.store.appended().0;
+            let views = self.replicas.views(end);
             let slave = views.iter().find(|view| view.progress.broker_id == Some(id));
             let held = slave.and_then(|slave| slave.progress.acked);
             let wanted = wanted();
@@ -245,10 +212,10 @@ impl MasterSwitch {
     /// Does the slave's part. If the question is repeated, the answer is the same.
     pub(crate) async fn take_over(&self, asked: TakeOver) -> Result<TakeOverResponse, String> {
         let _busy = self.busy.lock().await;
-        let (runtime, role) = (&self.parts.runtime, self.role()?);
+        let (runtime, role) = (&self.runtime, &self.role);
         let broker = role.broker.clone();
         let answer = TakeOverResponse { ha_address: broker.ha_address().into() };
-        if let Some(elections) = &self.parts.elections {
+        if let Some(elections) = &self.elections {
             // The master is about to ask the controller to elect this broker.
             return elections.expect_election(asked.offset).await.map(|()| answer);
         }
@@ -260,7 +227,7 @@ impl MasterSwitch {
             }
             Role::Slave(id) => id,
         };
-        let (held, end) = (self.parts.store.appended().0, asked.offset as u64);
+        let (held, end) = (self.store.appended().0, asked.offset as u64);
         if held != end {
             return Err(format!("the slave's log ends at {held}, the master's at {end}"));
         }
@@ -269,7 +236,7 @@ impl MasterSwitch {
             "SYNC_MASTER" => BrokerRole::SyncMaster,
             _ => BrokerRole::AsyncMaster,
         };
-        match self.steps(&role).become_master(kind, id).await {
+        match self.become_master(kind, id).await {
             // Without this wait, clients might find no master for a moment.
             Ok(registered) => drop(runtime.timeout(REGISTRATION_TIMEOUT, registered).await),
             Err(cause) => {
@@ -279,28 +246,14 @@ impl MasterSwitch {
         }
         Ok(answer)
     }
-}
 
-/// The steps that the two brokers of a pair have in common.
-struct PairSwitchSteps<'a> {
-    pub runtime: &'a Runtime,
-    pub role: &'a Arc<RoleChanger>,
-    pub store: &'a Arc<Store>,
-}
-
-impl PairSwitchSteps<'_> {
     /// Asks the other broker to change its role, again and again while the result is not known.
-    pub(crate) async fn ask(
-        &self,
-        client: &RpcClient,
-        addr: &str,
-        request: Command,
-    ) -> Result<Command, HandoverError> {
+    async fn ask(&self, addr: &str, request: Command) -> Result<Command, HandoverError> {
         let began = self.runtime.instant();
         // A refusal says nothing about an earlier attempt that had no answer.
         let mut has_open_attempt = false;
         loop {
-            let cause = match client.call(addr, request.clone(), RESPONSE_TIMEOUT_MS).await {
+            let cause = match self.client.call(addr, request.clone(), RESPONSE_TIMEOUT_MS).await {
                 Ok(answer) if answer.code == 0 => return Ok(answer),
                 Ok(answer) => format!("{addr}: {}", answer.remark.unwrap_or_default()),
                 Err(error) => {
@@ -324,11 +277,7 @@ impl PairSwitchSteps<'_> {
     }
 
     /// After an error, the configuration file has the role of the slave `id`.
-    pub(crate) async fn become_master(
-        &self,
-        kind: BrokerRole,
-        id: i64,
-    ) -> Result<BoxFuture<()>, String> {
+    async fn become_master(&self, kind: BrokerRole, id: i64) -> Result<BoxFuture<()>, String> {
         let promotion = Promotion {
             // The log gets the epoch after its last one, if that is later.
             epoch: Some(self.role.broker.leadership().epoch.saturating_add(1)),
