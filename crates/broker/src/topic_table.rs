@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use prefetch_index::prefetch_index;
+use skua_protocol::blocking::block_in_place;
 use skua_protocol::body::{
     DataVersion, PERM_INHERIT, PERM_READ, PERM_WRITE, TopicConfig, TopicConfigSerializeWrapper,
 };
@@ -159,6 +160,8 @@ impl TopicTable {
             for (name, config) in file.topic_config_table {
                 self.put(TopicConfig { topic_name: name, ..config });
             }
+            // The file has these topics already.
+            self.must_save.store(false, Ordering::SeqCst);
             lock(&self.changes).version = file.data_version;
         }
         Ok(())
@@ -580,7 +583,7 @@ impl TopicTable {
     /// Leaves the file to the next export, unless a topic with batch queues has changed.
     pub(crate) fn changed(&self) -> Result<(), SaveError> {
         if self.must_save.swap(false, Ordering::SeqCst) {
-            return self.save();
+            return block_in_place(|| self.save());
         }
         self.file.note_change();
         Ok(())

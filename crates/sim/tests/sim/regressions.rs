@@ -156,6 +156,14 @@ fn the_old_master_of_a_pair_serves_no_topic_that_was_deleted() {
     });
 }
 
+/// After a start with a batch topic, the next new topic made a thread with deadlines sync `topics.json`.
+#[test]
+fn a_batch_topic_makes_no_thread_with_deadlines_wait_after_a_start() {
+    SimulationPlan::schedules_of(1330)
+        .take(SEEDS as usize)
+        .for_each(|plan| crate::seeds::judge(&plan));
+}
+
 /// A failed read counted as "no message here". Readers then skipped messages, and their files expired.
 #[test]
 fn a_failed_read_loses_no_message() {
