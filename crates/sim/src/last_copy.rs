@@ -23,9 +23,10 @@ use crate::client::tenant::{TENANT_CONF, Tenant};
 use crate::client::{Client, TIMEOUT_MS};
 use crate::cluster::Cluster;
 use crate::damage::{self, COMMIT_LOG, FileDamage};
-use crate::machine::Machine;
+use crate::machine::{Machine, Release};
 use crate::plan::{BrokerTopology, Feature, SHORT_INTERVALS_CONF};
 use crate::scenario::{LOG_FILE_BYTES, message, pull, request};
+use crate::servers::{RAFT_PORT, member_conf};
 use crate::tiered::ZERO_RETENTION_CONF;
 use crate::world::SimExecutor;
 
@@ -35,10 +36,15 @@ const BUCKET_URL: &str = "s3://last-copy";
 /// The longest wait for a start, and for an answer that the check needs.
 const WAIT_MS_MAX: i64 = 60_000;
 
-/// The broker gets some of these. Each one causes a warning.
-const QUESTIONABLE_KEYS: [&str; 2] = [
-    "fetchNamesrvAddrByAddressServer=true rmqAddressServerDomain=nowhere",
-    r#"authenticationEnabled=true initAuthenticationUser={"username":"admin","password":"another"}"#,
+/// With these keys, the users are not in the log.
+const LOCAL_USERS_CONF: &str = r#"authenticationEnabled=true initAuthenticationUser={"username":"admin","password":"another"} "#;
+/// Damage hits these folders more often than the others, because they have many kinds of files.
+const MAIN_FOLDERS: [&str; 5] = [
+    COMMIT_LOG,
+    "/store/config",
+    "/store/timerlog",
+    "/store/compaction",
+    "/store/batchconsumequeue",
 ];
 
 /// Ends the cluster, and runs the check.
@@ -84,8 +90,22 @@ impl LastCopyCheck {
     async fn run(self) -> anyhow::Result<()> {
         let (world, broker) = (self.world(), &self.broker);
         self.configure();
+        // A rollback that comes too late must do no harm.
+        let release = broker.release.replace(Release::Current);
+        if release == Release::NextWithNewFormat {
+            self.starts().await;
+            broker.stop_or_kill().await;
+        }
+        broker.release.set(release);
         ensure!(self.starts().await, "the intact store is refused");
+        broker.set_keys(&[("fetchNamesrvAddrByAddressServer", "false")]);
         self.fill().await?;
+        if world.one_in(4) {
+            // Work that comes only after minutes must meet a full disk, too.
+            broker.set_clock_error(world.pick(&[0, 120_000]));
+            tokio::join!(broker.fill_disk(2500), producer::send_bulk(&self.client, 8, 500));
+            ensure!(self.starts().await, "the store is refused after a full disk");
+        }
 
         let records = self.records().context("the intact log cannot be read")?;
         let keeps_running = world.one_in(3);
@@ -139,8 +159,17 @@ impl LastCopyCheck {
                 &format!("{ZERO_RETENTION_CONF} tieredStoreCopyMillis=1000 tieredStoreUrl={url} ");
             self.may_lose.set(true);
         }
-        if world.one_in(3) {
-            conf += world.pick(&QUESTIONABLE_KEYS);
+        if world.one_in(6) {
+            conf += LOCAL_USERS_CONF;
+        }
+        // Only an empty master waits for a name server.
+        if self.disk().exists(COMMIT_LOG.as_ref()) && world.one_in(4) {
+            conf += "fetchNamesrvAddrByAddressServer=true rmqAddressServerDomain=nowhere ";
+        }
+        if self.cluster.plan.brokers == BrokerTopology::Group && world.one_in(2) {
+            conf += &member_conf(0, &format!("n0-{}:{RAFT_PORT}", self.broker.host.ip));
+            // No tool repairs the log of a member.
+            self.may_lose.set(true);
         }
         let keys = BTreeMap::from_iter(conf.split_whitespace().filter_map(|it| it.split_once('=')));
         self.broker.set_keys(&Vec::from_iter(keys));
@@ -237,13 +266,8 @@ impl LastCopyCheck {
         let (world, disk, mut files) = (self.world(), self.disk(), Vec::new());
         let any = damage::any_file(world, disk, "/store".into()).unwrap_or("/store/config".into());
         let any = PathBuf::from_iter(any.components().take(3));
-        let root = world.pick(&[
-            any.clone(),
-            any,
-            "/store/config".into(),
-            "/store/timerlog".into(),
-            COMMIT_LOG.into(),
-        ]);
+        let main = PathBuf::from(world.pick(&MAIN_FOLDERS));
+        let root = if disk.exists(&main) && !world.one_in(3) { main } else { any };
         let removes = !keeps_running && world.one_in(3);
         for _ in 0..world.pick(&[1, 2, 8]) {
             let Some(path) = damage::any_file(world, disk, root.clone()) else { continue };

@@ -229,6 +229,8 @@ pub enum Feature {
     RemovedMemberRuns,
     /// Brokers and name servers have keys that are of no use.
     NeedlessKeys,
+    /// One member of a group leads whenever it can.
+    PreferredLeader,
 }
 
 /// The way in which a group consumes.
@@ -553,6 +555,12 @@ impl SimulationPlan {
         if self.has(Tenant) || self.faults.contains(&MasterDiskReplaced) {
             self.faults.retain(|fault| *fault != FileLost);
         }
+        // The checker does not learn of these handovers, which can repeat due messages.
+        let has_due = self.kinds.iter().any(|kind| *kind != MessageKind::Plain)
+            || self.groups.iter().any(|group| group.fails_one_in > 0);
+        if self.brokers == Group && !has_due && !self.faults.contains(&MemberReplaced) {
+            self.features.push(PreferredLeader);
+        }
         self.features.extend(self.faults.contains(&FileLost).then_some(Bulk));
         self.faults.extend(self.has(AnyPathFails).then_some(CallsFail));
         self.faults.extend(self.has(ConfigWritesFail).then_some(LeadMoves));
@@ -737,6 +745,7 @@ impl SimulationPlan {
         }
         let extras = [
             (Feature::Tenant, TENANT_CONF),
+            (Feature::PreferredLeader, "preferredLeaderId=n2 "),
             (Feature::RemoteEscape, "enableRemoteEscape=true "),
             (Feature::NeedlessKeys, "fetchNamesrvAddrByAddressServer=true "),
         ];

@@ -172,7 +172,7 @@ impl Servers {
     /// An empty machine with the name and the keys of `broker-a`. It knows no other server.
     pub(crate) fn spare(&self) -> Rc<Machine> {
         let machine = self.outside_broker("broker-a", SPARE_HOST);
-        machine.set_keys(&[("namesrvAddr", "")]);
+        machine.set_keys(&[("namesrvAddr", ""), ("fetchNamesrvAddrByAddressServer", "false")]);
         machine
     }
 
@@ -219,7 +219,7 @@ pub(crate) fn broker_at(host: IpAddr) -> Option<String> {
     Some(format!("n{}", number - FIRST_BROKER_HOST))
 }
 
-fn member_conf(nth: u8, peers: &str) -> String {
+pub(crate) fn member_conf(nth: u8, peers: &str) -> String {
     format!("enableDLegerCommitLog=true\ndLegerSelfId=n{nth}\ndLegerPeers={peers}")
 }
 

@@ -10,7 +10,7 @@ use skua_checker::{Anomaly, EventKind, MessageId, MessageKind, SendOutcome};
 use skua_grpc::proto::{FilterExpression, FilterType, ReceiveMessageRequest};
 use skua_protocol::body::ConsumeType;
 use skua_protocol::record::{
-    FLAG_COMPRESSED, FLAG_INNER_BATCH, FLAG_TRANSACTION_PREPARED, Message,
+    FLAG_COMPRESSED, FLAG_COMPRESSION_ZSTD, FLAG_INNER_BATCH, FLAG_TRANSACTION_PREPARED, Message,
 };
 use skua_protocol::{Command, RequestCode as Code, ResponseCode};
 
@@ -245,7 +245,11 @@ impl Tenant {
         let world = &self.client.world;
         let mut send = message(SCRATCH_TOPIC, 0, "popped", world.pick(&["TAGS=Aa", "TAGS=BB"]));
         send.fields.set("j", world.pick(&["0", "20"]));
-        self.call(with_flag(send, world.pick(&[0, FLAG_COMPRESSED]))).await;
+        self.call(with_flag(
+            send,
+            world.pick(&[0, FLAG_COMPRESSED, FLAG_COMPRESSED | FLAG_COMPRESSION_ZSTD]),
+        ))
+        .await;
         let Some(client) = &self.grpc else {
             let fields = format!(
                 "consumerGroup={GROUP} topic={SCRATCH_TOPIC} queueId=-1 maxMsgNums=4 invisibleTime=3000 \

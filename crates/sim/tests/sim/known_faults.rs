@@ -95,6 +95,15 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         matches: |it| it.says("the deletion of") && it.is_near(Operation::Drain),
     },
     KnownFault {
+        name: "a crash in the first start of a moved store causes a pause",
+        seed: Some(249),
+        anomalies: &[NeedlessPause],
+        matches: |it| {
+            it.plan.faults.contains(&Fault::StoreMoved)
+                && it.logged(EVER, 0, "the store is a copy of one that was not stopped")
+        },
+    },
+    KnownFault {
         name: "a proxy stores one send at two brokers",
         seed: Some(408356),
         anomalies: &[DuplicateWrite],
