@@ -9,6 +9,8 @@ use raft::GetEntriesContext;
 use skua_protocol::PhysicalOffset;
 use skua_store::Store;
 
+use crate::RaftEffect;
+
 /// The most reads in progress. If there are more, the peer waits until the next attempt.
 const CONCURRENT_READS_MAX: usize = 16;
 /// The number of recent ranges that are remembered as being in memory.
@@ -42,13 +44,14 @@ struct PendingRead {
     range: Range<u64>,
     is_damaged: bool,
     purpose: ReadPurpose,
-    is_handed_out: bool,
 }
 
 /// The reads in progress, and the ranges that were read or repaired last.
 #[derive(Debug, Default)]
 pub(crate) struct ColdReads {
     next_number: u64,
+    /// The reads that the owner has not got yet.
+    pub effects: Vec<RaftEffect>,
     under_way: VecDeque<PendingRead>,
     warm: VecDeque<Range<u64>>,
     /// Ranges that were repaired, or where the repair failed.
@@ -85,21 +88,9 @@ impl ColdReads {
         }
         self.next_number += 1;
         let number = self.next_number;
-        self.under_way.push_back(PendingRead {
-            number,
-            range,
-            is_damaged,
-            purpose,
-            is_handed_out: false,
-        });
-    }
-
-    /// The next read that has not been handed out yet, and its number.
-    pub(crate) fn next(&mut self) -> Option<(u64, LogRead)> {
-        let reading = self.under_way.iter_mut().find(|reading| !reading.is_handed_out)?;
-        reading.is_handed_out = true;
-        let Range { start: at, end } = reading.range;
-        Some((reading.number, LogRead { at, len: end - at, is_damaged: reading.is_damaged }))
+        let read = LogRead { at: range.start, len: range.end - range.start, is_damaged };
+        self.effects.push(RaftEffect::Read { number, read });
+        self.under_way.push_back(PendingRead { number, range, is_damaged, purpose });
     }
 
     /// Marks a read as finished. Returns who needs the bytes.

@@ -17,7 +17,7 @@ use crate::error::{FRAME_LEN_MAX, FrameError};
 use crate::log::{DataHeader, kind_of};
 use crate::members::{Membership, MembershipChange};
 use crate::slot::{EntryKind, FILLER_HEADER_LEN, FLAG_FILE_END};
-use crate::wire::{WireReader, put_short};
+use crate::wire::{WireReader, put_short, put_words};
 
 pub const FRAME_HEADER_LEN: usize = 56;
 const MAGIC: &[u8; 4] = b"SKRF";
@@ -164,30 +164,23 @@ pub(crate) fn encode(head: &FrameHeader, body: &FrameBody) -> Vec<u8> {
     let mut out = Vec::with_capacity(FRAME_HEADER_LEN + 128);
     out.extend(MAGIC);
     out.extend([FORMAT_VERSION, kind(body), 0, 0]);
-    for field in [head.group, head.origin, head.incarnation, head.from, head.to] {
-        out.extend(field.to_be_bytes());
-    }
+    put_words(&mut out, &[head.group, head.origin, head.incarnation, head.from, head.to]);
     out.extend([0; 8]);
     match body {
         FrameBody::Hello(hello) => {
-            for field in [hello.peers, hello.term, hello.first, hello.last] {
-                out.extend(field.to_be_bytes());
-            }
+            put_words(&mut out, &[hello.peers, hello.term, hello.first, hello.last]);
             hello.first_members.encode(&mut out);
         }
         FrameBody::Raft(message) => encode_message(message, &mut out),
         FrameBody::Offer(offer) => {
             encode_message(&offer.message, &mut out);
             let metadata = offer.message.get_snapshot().get_metadata();
-            for field in [metadata.index, metadata.term, offer.end] {
-                out.extend(field.to_be_bytes());
-            }
+            put_words(&mut out, &[metadata.index, metadata.term, offer.end]);
             offer.members.encode(&mut out);
             offer.first_members.encode(&mut out);
         }
         FrameBody::EntriesLost { term, last } | FrameBody::LastEntry { term, last } => {
-            out.extend(term.to_be_bytes());
-            out.extend(last.to_be_bytes());
+            put_words(&mut out, &[*term, *last]);
         }
         FrameBody::AskLastEntry
         | FrameBody::AskLastIncarnation
@@ -195,16 +188,11 @@ pub(crate) fn encode(head: &FrameHeader, body: &FrameBody) -> Vec<u8> {
         | FrameBody::Leaves => {}
         FrameBody::LastIncarnation(answer) => {
             let LastIncarnation { asked, known, term, log_end, is_new } = *answer;
-            for field in [asked, known, term, log_end.0, log_end.1] {
-                out.extend(field.to_be_bytes());
-            }
+            put_words(&mut out, &[asked, known, term, log_end.0, log_end.1]);
             out.push(u8::from(is_new));
         }
         FrameBody::Removed { at } => out.extend(at.to_be_bytes()),
-        FrameBody::WantBytes { at, until } => {
-            out.extend(at.to_be_bytes());
-            out.extend(until.to_be_bytes());
-        }
+        FrameBody::WantBytes { at, until } => put_words(&mut out, &[*at, *until]),
         FrameBody::Chunk(chunk) => {
             out.extend(chunk.at.to_be_bytes());
             out.extend(chunk.len.to_be_bytes());
@@ -336,7 +324,7 @@ pub(crate) fn decode(frame: &[u8]) -> Result<(FrameHeader, FrameBody), FrameErro
 fn encode_message(message: &Message, out: &mut Vec<u8>) {
     out.push(message.get_msg_type() as u8);
     out.push(u8::from(message.reject));
-    for field in [
+    let words = [
         message.term,
         message.log_term,
         message.index,
@@ -345,16 +333,15 @@ fn encode_message(message: &Message, out: &mut Vec<u8>) {
         message.request_snapshot,
         message.reject_hint,
         message.priority as u64,
-    ] {
-        out.extend(field.to_be_bytes());
-    }
+    ];
+    put_words(out, &words);
     put_short(out, &message.context);
     out.extend((message.entries.len() as u32).to_be_bytes());
     let data: usize = message.entries.iter().map(|entry| entry.data.len() + 64).sum();
     out.reserve(data);
     for entry in message.entries.iter() {
         let kind = kind_of(entry);
-        out.push(kind.code());
+        out.push(kind as u8);
         out.extend(entry.term.to_be_bytes());
         put_short(out, &entry.context);
         let data: &[u8] = if kind == EntryKind::Data { &entry.data } else { &[] };
@@ -426,7 +413,7 @@ fn decode_entry(
     let wrong = |cause| Err(FrameError::Malformed(cause));
     let Some(kind) = EntryKind::of(reader.u8()?) else { return wrong("kind of entry") };
     let mut entry = Entry { index, term: reader.u64()?, ..Entry::default() };
-    let context = reader.short(MembershipChange::decode_max())?;
+    let context = reader.short(MembershipChange::ENCODED_LEN_MAX)?;
     let len = reader.u32()? as usize;
     let data = reader.take(len)?;
     match kind {

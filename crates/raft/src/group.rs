@@ -14,7 +14,7 @@ mod snapshot;
 mod space;
 mod suspect;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use raft::eraftpb::{Message, MessageType};
 use raft::{RawNode, StateRole};
@@ -27,6 +27,7 @@ use crate::error::GroupError;
 use crate::frame::{self, FrameBody, FrameHeader, PeerHello};
 use crate::log::SharedLog;
 use crate::options::{PeerId, RaftOptions, hash};
+use crate::state::Loss;
 use crate::status::{PeerStatus, RaftNodeStatus, RaftRole};
 use leader::LeaderState;
 use lost_leader::LostLeader;
@@ -117,7 +118,6 @@ pub struct RaftNode {
     timeout: (u64, usize),
     /// All times of this group are counted in ticks since its start, so that changes of the system
     /// clock have no effect.
-    opened: Millis,
     now: Millis,
     ticks: u64,
     /// The member that said that this member was removed from the group. While set, this member
@@ -127,12 +127,6 @@ pub struct RaftNode {
     diverged: bool,
     /// An error of a method that could not return it. The next tick returns it.
     failed: Option<GroupError>,
-}
-
-impl std::fmt::Debug for RaftNode {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("RaftNode").field("status", &self.status()).finish_non_exhaustive()
-    }
 }
 
 impl RaftNode {
@@ -256,11 +250,7 @@ impl RaftNode {
             return Ok(());
         }
         block_in_place(|| self.store.flush_now())?;
-        let mut log = self.log.lock();
-        let (applied, end) = (log.applied, log.index.end_of(log.applied)?);
-        (log.state.committed, log.state.committed_end) = (applied, end.unwrap_or(0));
-        log.save(true)?;
-        Ok(())
+        Ok(self.log.lock().save_applied(true)?)
     }
 
     fn note_advances(&mut self) {
@@ -302,7 +292,7 @@ impl RaftNode {
                 address: listed.addresses.get(&id).cloned().unwrap_or_default(),
                 votes: listed.voters.contains(&id),
                 heard_ms: heard.map(ago),
-                silent_ms: (PeerId(id) != own).then(|| ago(heard.unwrap_or(self.opened))),
+                silent_ms: (PeerId(id) != own).then(|| ago(heard.unwrap_or_default())),
                 advanced_ms: advance.map(|it| ago(it.grew_at)),
                 stalled_ms: advance.filter(|_| leads).map(|it| stalled(it.kept_up_at)),
                 matched,
@@ -330,13 +320,10 @@ impl RaftNode {
             confirmed: self.store.confirmed(),
             peers: peers.collect(),
             begun: !log.state.members.is_empty(),
-            suspect: log.state.suspect,
+            suspect: log.state.loss != Loss::None,
             whole: !log.state.members.is_empty() && log.is_whole(),
             has_caught_up: self.has_caught_up,
-            copying: log.state.copying.then(|| {
-                let wanted = self.copying.as_ref().map_or(0, IncomingSnapshot::end);
-                (self.store.appended().0, wanted)
-            }),
+            copying: log.state.copying,
             doubtful_term: self.doubtful_term,
             stalled: self.pending.is_some(),
             transferring: self.transferring(),
@@ -354,8 +341,12 @@ impl RaftNode {
 
     /// True if this member may try to become the leader.
     fn may_campaign(&self) -> bool {
-        let log = self.log.lock();
-        !log.state.members.is_empty() && log.is_whole() && self.removed_by.is_none()
+        self.has_begun() && self.log.lock().is_whole() && self.removed_by.is_none()
+    }
+
+    /// True if this member knows the members of its group.
+    fn has_begun(&self) -> bool {
+        !self.log.lock().state.members.is_empty()
     }
 
     /// Carries out everything that the library asks for, and the steps that follow.
@@ -374,14 +365,12 @@ impl RaftNode {
                 }
                 continue;
             }
-            self.try_open()?;
+            self.try_open();
             if !self.propose_next()? {
                 break;
             }
         }
-        while let Some((number, read)) = self.log.lock().cold.next() {
-            self.effects.push_back(RaftEffect::Read { number, read });
-        }
+        self.effects.extend(self.log.lock().cold.effects.drain(..));
         self.tell_role();
         Ok(())
     }
@@ -425,12 +414,9 @@ impl RaftNode {
     /// because it settles the origin.
     fn save_committed(&mut self) -> Result<(), GroupError> {
         let mut log = self.log.lock();
-        let applied = log.applied;
-        if applied > log.state.committed {
+        if log.applied > log.state.committed {
             let is_first = log.state.committed == 0;
-            let end = log.index.end_of(applied)?.unwrap_or(0);
-            (log.state.committed, log.state.committed_end) = (applied, end);
-            log.save(is_first)?;
+            log.save_applied(is_first)?;
         }
         Ok(())
     }
@@ -469,10 +455,7 @@ impl RaftNode {
                 first_members: log.state.first_members.clone(),
             };
             let listed = self.options.peers.iter().map(|peer| peer.id.0);
-            let mut others: Vec<u64> = listed.chain(log.state.members.ids()).collect();
-            others.sort_unstable();
-            others.dedup();
-            (hello, others)
+            (hello, BTreeSet::from_iter(listed.chain(log.state.members.ids())))
         };
         for to in others {
             if to != self.options.id.0 {

@@ -158,11 +158,7 @@ impl RaftIndex {
     /// Clears everything after the last slot, so that no old slot is taken for a new one later.
     fn cut(&mut self) -> DiskResult<()> {
         let next = self.last + 1;
-        while let Some(file) = self.files.back().filter(|file| file.first >= next) {
-            self.disk.remove(&self.path(file.first))?;
-            self.disk.sync_dir(&self.dir)?;
-            self.files.pop_back();
-        }
+        self.remove_files_from(next)?;
         if let Some(IndexFile { first, file }) = self.files.back() {
             let from = slot_offset(*first, next);
             // Also if only zeros follow, because the last run may have ended before their sync.
@@ -172,6 +168,21 @@ impl RaftIndex {
             }
         }
         Ok(())
+    }
+
+    /// Deletes the files that begin at the entry `from` or later, the newest first.
+    fn remove_files_from(&mut self, from: u64) -> DiskResult<()> {
+        while let Some(file) = self.files.back().filter(|file| file.first >= from) {
+            self.remove_file(file)?;
+            self.files.pop_back();
+        }
+        Ok(())
+    }
+
+    fn remove_file(&self, file: &IndexFile) -> DiskResult<()> {
+        self.dirty.forget(&file.file);
+        self.disk.remove(&self.path(file.first))?;
+        self.disk.sync_dir(&self.dir)
     }
 
     fn head(&self, first: u64) -> [u8; HEADER_LEN] {
@@ -334,12 +345,7 @@ impl RaftIndex {
         }
         skua_coverage::mark!("entries leave the Raft log");
         let last = self.last;
-        while let Some(file) = self.files.back().filter(|file| file.first >= from) {
-            self.dirty.forget(&file.file);
-            self.disk.remove(&self.path(file.first))?;
-            self.disk.sync_dir(&self.dir)?;
-            self.files.pop_back();
-        }
+        self.remove_files_from(from)?;
         if let Some(IndexFile { first, file }) = self.files.back() {
             let to = (last + 1).min(first + self.file_slots);
             if from < to {
@@ -376,13 +382,9 @@ impl RaftIndex {
         );
         self.base = base;
         while self.has_file_before(base)
-            && let Some(file) = self.files.front()
+            && let Some(file) = self.files.pop_front()
         {
-            self.dirty.forget(&file.file);
-            let path = self.path(file.first);
-            self.files.pop_front();
-            self.disk.remove(&path)?;
-            self.disk.sync_dir(&self.dir)?;
+            self.remove_file(&file)?;
         }
         let kept = (self.last - base.index) as usize;
         while self.recent.len() > kept {
@@ -394,11 +396,7 @@ impl RaftIndex {
     /// Empties the index. The next entry follows `base`, which the caller saves in `raft/state`
     /// afterwards.
     pub(crate) fn clear(&mut self, base: CompactedEntry) -> DiskResult<()> {
-        while let Some(file) = self.files.pop_back() {
-            self.dirty.forget(&file.file);
-            self.disk.remove(&self.path(file.first))?;
-            self.disk.sync_dir(&self.dir)?;
-        }
+        self.remove_files_from(0)?;
         self.recent.clear();
         self.base = base;
         self.last = base.index;

@@ -15,7 +15,7 @@ use crate::error::{FrameError, GroupError};
 use crate::index::RaftIndex;
 use crate::members::MembershipChange;
 use crate::slot::{EntryKind, IndexSlot};
-use crate::state::{PersistentState, StateFile};
+use crate::state::{Loss, PersistentState, StateFile};
 use crate::wire::WireReader;
 
 /// The header that is sent with the bytes of a data entry: their offset in the commit log, and
@@ -85,9 +85,16 @@ impl RaftLogStorage {
         self.state_file.write(&self.state, durably)
     }
 
+    /// Saves the last applied entry as committed, as a hint for the next start.
+    pub(crate) fn save_applied(&mut self, durably: bool) -> DiskResult<()> {
+        self.state.committed_end = self.index.end_of(self.applied)?.unwrap_or(0);
+        self.state.committed = self.applied;
+        self.save(durably)
+    }
+
     /// True if this member has all entries that it ever acknowledged.
     pub(crate) fn is_whole(&self) -> bool {
-        !self.state.copying && !self.state.suspect && self.applied >= self.state.floor.0
+        !self.state.copying && self.state.loss == Loss::None && self.applied >= self.state.floor.0
     }
 
     /// True if no leader has ever added an entry.

@@ -131,9 +131,7 @@ impl MembershipChange {
     }
 
     /// The most bytes that an encoded change can have.
-    pub(crate) fn decode_max() -> usize {
-        11 + ADDRESS_LEN_MAX
-    }
+    pub(crate) const ENCODED_LEN_MAX: usize = 11 + ADDRESS_LEN_MAX;
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, FrameError> {
         let mut reader = WireReader(bytes);

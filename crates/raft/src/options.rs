@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use crate::error::OpenError;
 
 /// A member's id: the number in `dLegerSelfId` plus one. 0 means no member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PeerId(pub u64);
 
 /// The name that operators use, such as `n0`.

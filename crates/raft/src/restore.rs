@@ -10,7 +10,7 @@ use crate::frame::NO_ORIGIN;
 use crate::index::RaftIndex;
 use crate::members::Membership;
 use crate::options::{RaftOptions, hash};
-use crate::state::StateFile;
+use crate::state::{Loss, StateFile};
 
 /// The log of the member that is now the whole group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,7 +56,7 @@ pub fn restore_single_member(
     let sole = RestoredMember {
         last: index.last(),
         known: state.committed.min(index.last()),
-        was_suspect: state.suspect,
+        was_suspect: state.loss != Loss::None,
     };
     let own: Vec<_> = options.peers.iter().filter(|peer| peer.id == options.id).cloned().collect();
     state.members = Membership::of(&own);
@@ -67,7 +67,7 @@ pub fn restore_single_member(
     state.origin = hash(&[b"sole", &ids.concat()]).clamp(1, NO_ORIGIN - 1);
     state.term += 1;
     (state.vote, state.floor) = (0, (0, 0));
-    (state.suspect, state.store_is_lost) = (false, false);
+    state.loss = Loss::None;
     file.write(&state, true)?;
     Ok(sole)
 }

@@ -8,33 +8,20 @@
 
 pub(crate) const SLOT_LEN: usize = 32;
 
-/// The kind of an entry.
+/// The kind of an entry. Files and frames have its number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum EntryKind {
     /// Consecutive records of the commit log.
-    Data,
+    Data = 1,
     /// The empty entry that a new leader adds first.
-    Empty,
+    Empty = 2,
     /// A change of the members. Its bytes are in `raft/conf`.
-    Change,
+    Change = 3,
 }
 
 impl EntryKind {
-    pub(crate) fn code(self) -> u8 {
-        match self {
-            Self::Data => 1,
-            Self::Empty => 2,
-            Self::Change => 3,
-        }
-    }
-
     pub(crate) fn of(code: u8) -> Option<Self> {
-        match code {
-            1 => Some(Self::Data),
-            2 => Some(Self::Empty),
-            3 => Some(Self::Change),
-            _ => None,
-        }
+        [Self::Data, Self::Empty, Self::Change].into_iter().find(|kind| *kind as u8 == code)
     }
 }
 
@@ -72,7 +59,7 @@ impl IndexSlot {
         out[..8].copy_from_slice(&self.term.to_be_bytes());
         out[8..16].copy_from_slice(&self.at.to_be_bytes());
         out[16..20].copy_from_slice(&self.len.to_be_bytes());
-        out[20] = self.kind.code();
+        out[20] = self.kind as u8;
         out[21] = self.flags;
         out[22..24].copy_from_slice(&self.messages.to_be_bytes());
         out[24..28].copy_from_slice(&self.crc.to_be_bytes());

@@ -24,7 +24,7 @@ use skua_store::disk::{DiskFile, DiskResult, FileAllocation};
 use crate::error::{FrameError, OpenError};
 use crate::index::CompactedEntry;
 use crate::members::Membership;
-use crate::wire::WireReader;
+use crate::wire::{WireReader, put_words};
 
 const MAGIC: &[u8; 4] = b"SKRS";
 const FORMAT_VERSION: u32 = 1;
@@ -41,11 +41,7 @@ pub(crate) struct PersistentState {
     pub incarnation: u64,
     /// The log is being copied from the leader. The commit log is longer than the entries say.
     pub copying: bool,
-    /// The member may have forgotten acknowledged entries. It does not vote until it has them
-    /// again.
-    pub suspect: bool,
-    /// The member may have forgotten votes, too, because its store is new or an old copy.
-    pub store_is_lost: bool,
+    pub loss: Loss,
     pub term: u64,
     pub vote: u64,
     /// A committed entry, and where it ends in the commit log.
@@ -68,6 +64,17 @@ pub(crate) struct PersistentState {
     pub incarnations: BTreeMap<u64, Incarnations>,
 }
 
+/// The promises that a member may have forgotten. It does not vote until it has its entries again.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Loss {
+    #[default]
+    None,
+    /// Acknowledged entries.
+    Entries,
+    /// Entries and votes, because the store is new or an old copy.
+    Store,
+}
+
 /// The newest life in which another member was heard, and the one before. 0 means none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Incarnations {
@@ -84,34 +91,19 @@ impl PersistentState {
         out.extend(MAGIC);
         out.extend(FORMAT_VERSION.to_be_bytes());
         out.extend([0; 4]);
-        for field in [number, self.group, self.id, self.incarnation] {
-            out.extend(field.to_be_bytes());
-        }
+        put_words(&mut out, &[number, self.group, self.id, self.incarnation]);
         // Skua 0.3.0 reads these zeros and the first flag as a power cut, which is the safe side.
         out.extend([0; 16]);
-        let flags = [false, self.copying, self.suspect, self.store_is_lost];
+        let flags = [false, self.copying, self.loss != Loss::None, self.loss == Loss::Store];
         out.push(flags.iter().rev().fold(0, |bits, flag| bits << 1 | u8::from(*flag)));
         let CompactedEntry { index, term, end } = self.base;
-        let fields = [
-            self.term,
-            self.vote,
-            self.committed,
-            self.committed_end,
-            index,
-            term,
-            end,
-            self.floor.0,
-            self.floor.1,
-            self.origin,
-            self.members_at,
-        ];
-        fields.iter().for_each(|field| out.extend(field.to_be_bytes()));
+        put_words(&mut out, &[self.term, self.vote, self.committed, self.committed_end]);
+        put_words(&mut out, &[index, term, end]);
+        put_words(&mut out, &[self.floor.0, self.floor.1, self.origin, self.members_at]);
         self.members.encode(&mut out);
         self.first_members.encode(&mut out);
         for (id, incarnations) in self.incarnations.iter().take(INCARNATIONS_MAX) {
-            [*id, incarnations.last, incarnations.before]
-                .iter()
-                .for_each(|field| out.extend(field.to_be_bytes()));
+            put_words(&mut out, &[*id, incarnations.last, incarnations.before]);
         }
         let len = out.len() as u32 + 4;
         out[8..12].copy_from_slice(&len.to_be_bytes());
@@ -137,38 +129,33 @@ impl PersistentState {
         let (group, id, incarnation) = (reader.u64()?, reader.u64()?, reader.u64()?);
         reader.take(16)?;
         let flags = reader.u8()?;
-        let (term, vote) = (reader.u64()?, reader.u64()?);
-        let (committed, committed_end) = (reader.u64()?, reader.u64()?);
-        let base = CompactedEntry { index: reader.u64()?, term: reader.u64()?, end: reader.u64()? };
-        let floor = (reader.u64()?, reader.u64()?);
-        let (origin, members_at) = (reader.u64()?, reader.u64()?);
-        let members = Membership::decode(&mut reader)?;
-        let first_members = Membership::decode(&mut reader)?;
-        let mut incarnations = BTreeMap::new();
-        while !reader.0.is_empty() && incarnations.len() < INCARNATIONS_MAX {
-            let id = reader.u64()?;
-            incarnations.insert(id, Incarnations { last: reader.u64()?, before: reader.u64()? });
-        }
-        reader.end()?;
-        let state = Self {
+        let mut state = Self {
             group,
             id,
             incarnation,
             copying: flags & 2 != 0,
-            suspect: flags & 4 != 0,
-            store_is_lost: flags & 8 != 0,
-            term,
-            vote,
-            committed,
-            committed_end,
-            base,
-            floor,
-            origin,
-            members_at,
-            members,
-            first_members,
-            incarnations,
+            loss: match flags & (4 | 8) {
+                0 => Loss::None,
+                4 => Loss::Entries,
+                _ => Loss::Store,
+            },
+            term: reader.u64()?,
+            vote: reader.u64()?,
+            committed: reader.u64()?,
+            committed_end: reader.u64()?,
+            base: CompactedEntry { index: reader.u64()?, term: reader.u64()?, end: reader.u64()? },
+            floor: (reader.u64()?, reader.u64()?),
+            origin: reader.u64()?,
+            members_at: reader.u64()?,
+            members: Membership::decode(&mut reader)?,
+            first_members: Membership::decode(&mut reader)?,
+            incarnations: BTreeMap::new(),
         };
+        while !reader.0.is_empty() && state.incarnations.len() < INCARNATIONS_MAX {
+            let (id, last, before) = (reader.u64()?, reader.u64()?, reader.u64()?);
+            state.incarnations.insert(id, Incarnations { last, before });
+        }
+        reader.end()?;
         Ok((number, state))
     }
 }

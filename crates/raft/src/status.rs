@@ -31,7 +31,7 @@ pub struct PeerStatus {
 }
 
 /// The state of this member and what it knows of the others.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RaftNodeStatus {
     pub group: String,
     /// Tells this group from others with the same name.
@@ -57,8 +57,8 @@ pub struct RaftNodeStatus {
     pub whole: bool,
     /// Since its start, the member has led, or has had all entries of a leader. This stays true.
     pub has_caught_up: bool,
-    /// While the member is being filled: the bytes that it has, and the bytes that it needs.
-    pub copying: Option<(u64, u64)>,
+    /// The member is being filled with a copy of the log.
+    pub copying: bool,
     /// The last term in which this member got the vote of a member [in doubt](crate::RaftNode::set_may_lack_entries).
     /// The group may have lost committed entries before that term.
     pub doubtful_term: u64,
@@ -80,7 +80,7 @@ pub struct RaftNodeStatus {
 }
 
 /// The role of this member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RaftRole {
     /// This member takes appends. All earlier entries are committed and dispatched.
     Leader {
@@ -90,6 +90,7 @@ pub enum RaftRole {
         leader: Option<PeerId>,
     },
     /// This member seeks to be elected, or was elected and does not take appends yet.
+    #[default]
     Candidate,
 }
 

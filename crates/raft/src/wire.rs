@@ -7,12 +7,7 @@ pub(crate) struct WireReader<'a>(pub &'a [u8]);
 
 impl<'a> WireReader<'a> {
     pub(crate) fn take(&mut self, len: usize) -> Result<&'a [u8], FrameError> {
-        if self.0.len() < len {
-            return Err(FrameError::Malformed("too short"));
-        }
-        let (taken, rest) = self.0.split_at(len);
-        self.0 = rest;
-        Ok(taken)
+        self.0.split_off(..len).ok_or(FrameError::Malformed("too short"))
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], FrameError> {
@@ -69,4 +64,8 @@ impl<'a> WireReader<'a> {
 pub(crate) fn put_short(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend((bytes.len() as u16).to_be_bytes());
     out.extend(bytes);
+}
+
+pub(crate) fn put_words(out: &mut Vec<u8>, words: &[u64]) {
+    words.iter().for_each(|word| out.extend(word.to_be_bytes()));
 }

@@ -32,7 +32,8 @@ impl std::fmt::Debug for ConfigFiles {
 }
 
 impl ConfigFiles {
-    pub(crate) fn new(disk: Arc<dyn Disk>, dir: PathBuf, flush_log: FlushLogFn) -> Self {
+    /// `flush_log` runs before each write.
+    pub fn new(disk: Arc<dyn Disk>, dir: PathBuf, flush_log: FlushLogFn) -> Self {
         Self { disk, dir, flush_log, writing: Arc::default() }
     }
 

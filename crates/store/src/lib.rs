@@ -86,4 +86,4 @@ pub use store::unchecked::UncheckedRecord;
 pub use store::watermark::ExpiredQueue;
 pub use store::{ArrivalListener, QueueEntries, Store, TimerDeliveryListener, WorkerKind};
 pub use timer::{DueAction, TIMER_TOPIC, TimerCheckpoint, TimerState, copy_timer};
-pub use watermark::{ConfirmFuture, Epoch, LeadershipCheck};
+pub use watermark::{ConfirmFuture, Epoch};

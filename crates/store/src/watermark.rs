@@ -10,8 +10,6 @@
 //! A `SYNC_MASTER` has no epochs and rolls nothing back. But it holds readers at the offset that its
 //! slaves have ([`HighWatermark::hold`]).
 
-mod leadership;
-
 use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
@@ -23,9 +21,6 @@ use skua_protocol::sync::{WakerKey, Wakers, lock};
 
 use crate::error::LeadershipLost;
 use crate::options::StoreOptions;
-use leadership::LeadershipChecks;
-
-pub use leadership::LeadershipCheck;
 
 /// The most ends of the log that are remembered until they are confirmed.
 const UNCONFIRMED_OFFSETS_MAX: usize = 4096;
@@ -58,30 +53,24 @@ struct WatermarkState {
     epoch: Epoch,
     /// The confirmed offset when that epoch ended; `None` while it lasts.
     ended_at: Option<u64>,
-    waiting: Wakers<u64>,
-    checks: LeadershipChecks,
+    /// The futures of each [`Subject`].
+    waiting: [Wakers<u64>; 2],
+    /// The number of leadership checks in all epochs.
+    checks_asked: u64,
+    /// Checks up to this number were successful, if their epoch still lasts.
+    checks_answered: u64,
     /// Earlier ends of the log after the confirmed offset, in controller mode.
     ends: VecDeque<u64>,
 }
 
-impl WatermarkState {
-    /// Returns whether the group has agreed on records that were appended in `epoch` before `end`.
-    /// `None` if this is not decided yet.
-    fn outcome(
-        &self,
-        epoch: Epoch,
-        end: u64,
-        confirmed: u64,
-    ) -> Option<Result<(), LeadershipLost>> {
-        if self.epoch != epoch {
-            return Some(Err(LeadershipLost));
-        }
-        match self.ended_at {
-            _ if self.ended_at.unwrap_or(confirmed) >= end => Some(Ok(())),
-            Some(_) => Some(Err(LeadershipLost)),
-            None => None,
-        }
-    }
+/// The fact that a group must confirm.
+#[derive(Clone, Copy, Debug)]
+enum Subject {
+    /// The records before an offset are safe.
+    Records,
+    /// This broker still led after a numbered check was requested. A reader needs that for data outside
+    /// the log. One round of heartbeats answers many checks.
+    Leadership,
 }
 
 impl HighWatermark {
@@ -116,7 +105,7 @@ impl HighWatermark {
         if state.ended_at.is_some() {
             return;
         }
-        let served = state.waiting.take_until(end);
+        let served = state.waiting[Subject::Records as usize].take_until(end);
         drop(state);
         served.for_each(Waker::wake);
     }
@@ -149,7 +138,48 @@ impl HighWatermark {
     }
 
     pub(crate) fn confirmed_when(self: &Arc<Self>, end: u64, epoch: Epoch) -> ConfirmFuture {
-        ConfirmFuture { watermark: Arc::clone(self), epoch, wait: WakerKey::until(end) }
+        let wait = WakerKey::until(end);
+        ConfirmFuture { watermark: Arc::clone(self), epoch, subject: Subject::Records, wait }
+    }
+
+    pub(crate) fn request_check(self: &Arc<Self>, epoch: Epoch) -> ConfirmFuture {
+        let mut state = lock(&self.state);
+        state.checks_asked += 1;
+        let wait = WakerKey::until(state.checks_asked);
+        ConfirmFuture { watermark: Arc::clone(self), epoch, subject: Subject::Leadership, wait }
+    }
+
+    pub(crate) fn leadership_checks(&self) -> u64 {
+        lock(&self.state).checks_asked
+    }
+
+    pub(crate) fn complete_checks(&self, number: u64) {
+        let mut state = lock(&self.state);
+        if state.ended_at.is_some() || number <= state.checks_answered {
+            return;
+        }
+        state.checks_answered = number;
+        let served = state.waiting[Subject::Leadership as usize].take_until(number);
+        drop(state);
+        served.for_each(Waker::wake);
+    }
+
+    /// Whether the group has confirmed the subject up to `mark` in `epoch`. `None` if that is still open.
+    fn outcome(
+        &self,
+        state: &WatermarkState,
+        subject: Subject,
+        epoch: Epoch,
+        mark: u64,
+    ) -> Option<Result<(), LeadershipLost>> {
+        let reached = match subject {
+            Subject::Records => state.ended_at.unwrap_or(self.confirmed()),
+            Subject::Leadership => state.checks_answered,
+        };
+        if state.epoch == epoch && reached >= mark {
+            return Some(Ok(()));
+        }
+        (state.epoch != epoch || state.ended_at.is_some()).then_some(Err(LeadershipLost))
     }
 
     pub(crate) fn is_confirmed(
@@ -161,8 +191,7 @@ impl HighWatermark {
             return Some(Ok(()));
         }
         let Some(epoch) = epoch else { return Some(Err(LeadershipLost)) };
-        let state = lock(&self.state);
-        state.outcome(epoch, end, self.confirmed())
+        self.outcome(&lock(&self.state), Subject::Records, epoch, end)
     }
 
     /// Calls `act` unless the epoch has ended. The epoch cannot end during the call.
@@ -194,7 +223,7 @@ impl HighWatermark {
         let mut state = lock(&self.state);
         state.epoch.0 += 1;
         state.ended_at = None;
-        let (epoch, others) = (state.epoch, state.checks.take_waiting());
+        let (epoch, others) = (state.epoch, state.waiting[Subject::Leadership as usize].take_all());
         drop(state);
         others.for_each(Waker::wake);
         epoch
@@ -207,20 +236,20 @@ impl HighWatermark {
             return;
         }
         state.ended_at = Some(self.confirmed());
-        let all = state.waiting.take_all();
-        let asking = state.checks.take_waiting();
+        let all = state.waiting.each_mut().map(Wakers::take_all);
         drop(state);
-        all.chain(asking).for_each(Waker::wake);
+        all.into_iter().flatten().for_each(Waker::wake);
     }
 }
 
-/// Future that is ready when records of an epoch are confirmed, or when this broker can no longer
-/// know whether they will be. See [`Store::confirmed_when`](crate::Store::confirmed_when).
+/// Future that is ready when records or the leadership of an epoch are confirmed, or when that epoch
+/// has ended first. See [`Store::confirmed_when`](crate::Store::confirmed_when).
 #[derive(Debug)]
 #[must_use = "futures do nothing unless polled"]
 pub struct ConfirmFuture {
     watermark: Arc<HighWatermark>,
     epoch: Epoch,
+    subject: Subject,
     wait: WakerKey<u64>,
 }
 
@@ -234,10 +263,10 @@ impl Future for ConfirmFuture {
         }
         let watermark = &this.watermark;
         let mut state = lock(&watermark.state);
-        if let Some(outcome) = state.outcome(this.epoch, this.wait.mark, watermark.confirmed()) {
+        if let Some(outcome) = watermark.outcome(&state, this.subject, this.epoch, this.wait.mark) {
             return Poll::Ready(outcome);
         }
-        state.waiting.register(&mut this.wait, context.waker());
+        state.waiting[this.subject as usize].register(&mut this.wait, context.waker());
         Poll::Pending
     }
 }
@@ -245,7 +274,7 @@ impl Future for ConfirmFuture {
 impl Drop for ConfirmFuture {
     fn drop(&mut self) {
         if self.wait.was_registered() {
-            lock(&self.watermark.state).waiting.remove(&self.wait);
+            lock(&self.watermark.state).waiting[self.subject as usize].remove(&self.wait);
         }
     }
 }

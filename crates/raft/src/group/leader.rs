@@ -76,10 +76,10 @@ impl RaftNode {
     }
 
     /// Takes appends once all earlier entries are committed and dispatched.
-    pub(super) fn try_open(&mut self) -> Result<(), GroupError> {
-        let Some(leading) = &mut self.leading else { return Ok(()) };
+    pub(super) fn try_open(&mut self) {
+        let Some(leading) = &mut self.leading else { return };
         if leading.takes_appends() || !self.node.raft.apply_to_current_term() {
-            return Ok(());
+            return;
         }
         self.store.dispatch_inline();
         // Connections append as soon as the store is open, and their bytes are not proposed yet.
@@ -87,7 +87,6 @@ impl RaftNode {
             leading.epoch = Some(epoch);
             leading.proposed = end.0;
         }
-        Ok(())
     }
 
     /// Proposes the next piece of the log. Returns false if there is none, or if it must wait.

@@ -27,6 +27,7 @@ use super::RaftNode;
 use crate::PeerId;
 use crate::error::{ChangeError, GroupError};
 use crate::frame::{FrameBody, FrameHeader, LastIncarnation};
+use crate::state::Loss;
 
 /// Milliseconds between two questions.
 const REQUEST_RETRY_INTERVAL_MS: i64 = 100;
@@ -75,17 +76,12 @@ impl LostStoreCheck {
 }
 
 impl RaftNode {
-    /// Milliseconds since the start.
-    fn age(&self) -> i64 {
-        self.now.since(self.opened)
-    }
-
     pub(super) fn is_bootstrap_late(&self) -> bool {
-        self.age() >= self.options.bootstrap_wait_ms as i64
+        self.now.0 >= self.options.bootstrap_wait_ms as i64
     }
 
-    fn has_lost_store(&self) -> bool {
-        self.log.lock().state.store_is_lost
+    pub(super) fn loss(&self) -> Loss {
+        self.log.lock().state.loss
     }
 
     /// The other voters. Before the group has started, the other configured peers.
@@ -103,7 +99,7 @@ impl RaftNode {
     /// The greatest end of a log that a voter reported. `None` while too few voters have answered.
     pub(super) fn longest_log(&self) -> Option<LogEnd> {
         let mut others = self.other_voters();
-        if !self.has_lost_store() {
+        if self.loss() != Loss::Store {
             let LostStoreCheck { answers, given_up, .. } = &self.lost_store_check;
             others.retain(|id| answers.contains_key(id) || !given_up.contains(id));
         }
@@ -121,11 +117,7 @@ impl RaftNode {
 
     /// The silent voters that keep this member from voting, each with a text for operators.
     pub(super) fn awaited_voters(&self) -> Vec<(PeerId, String)> {
-        let is_suspect = {
-            let log = self.log.lock();
-            log.state.suspect && !log.state.store_is_lost
-        };
-        if !is_suspect || self.node.raft.leader_id != INVALID_ID {
+        if self.loss() != Loss::Entries || self.node.raft.leader_id != INVALID_ID {
             return Vec::new();
         }
         let LostStoreCheck { answers, given_up, .. } = &self.lost_store_check;
@@ -147,7 +139,7 @@ impl RaftNode {
     pub fn give_up(&mut self, voter: PeerId) -> Result<(), ChangeError> {
         if !self.other_voters().contains(&voter.0) {
             return Err(ChangeError::Unknown(voter.0));
-        } else if self.has_lost_store() {
+        } else if self.loss() == Loss::Store {
             return Err(ChangeError::Invalid(format!(
                 "{} has lost its store, so it cannot vote. Run `skua raft restore` at another member",
                 self.options.id
@@ -162,20 +154,21 @@ impl RaftNode {
 
     /// True if this member has lost its store and must still wait for answers.
     pub(super) fn waits_for_answers(&self) -> bool {
-        self.has_lost_store() && self.age() < LOST_STORE_WAIT_MS && self.longest_log().is_none()
+        self.loss() == Loss::Store
+            && self.now.0 < LOST_STORE_WAIT_MS
+            && self.longest_log().is_none()
     }
 
     /// True if `candidate` might know of a lost store and has not answered yet.
     pub(super) fn may_know_of_lost_store(&self, candidate: u64) -> bool {
-        self.age() < STARTUP_VOTE_DELAY_MS
+        self.now.0 < STARTUP_VOTE_DELAY_MS
             && !self.lost_store_check.answers.contains_key(&candidate)
     }
 
     pub(super) fn ask_last_incarnations(&mut self) {
-        let suspect = self.log.lock().state.suspect;
-        let age = self.age();
+        let age = self.now.0;
         if age - self.lost_store_check.asked < REQUEST_RETRY_INTERVAL_MS
-            || (age >= INCARNATION_QUERY_TIMEOUT_MS && !suspect)
+            || (age >= INCARNATION_QUERY_TIMEOUT_MS && self.loss() == Loss::None)
         {
             return;
         }
@@ -194,14 +187,13 @@ impl RaftNode {
 
     /// Answers which earlier life of the asking member is known, and where this log ends.
     pub(super) fn tell_last_incarnation(&mut self, head: &FrameHeader) {
-        let Some(heard) = self.heard.get(&head.from) else { return };
-        let known = if heard.incarnation == head.incarnation {
-            heard.previous_incarnation
-        } else {
-            heard.incarnation
-        };
+        if !self.heard.contains_key(&head.from) {
+            return;
+        }
         let answer = {
             let log = self.log.lock();
+            let heard = log.state.incarnations.get(&head.from).copied().unwrap_or_default();
+            let known = if heard.last == head.incarnation { heard.before } else { heard.last };
             let last = log.index.last();
             let term = log.index.term(last).ok().flatten().unwrap_or(0);
             let log_end = (term, last);
@@ -242,7 +234,7 @@ impl RaftNode {
             }
         }
         self.lost_store_check.answers.insert(from, answer);
-        if self.has_lost_store() && self.longest_log().is_some() {
+        if self.loss() == Loss::Store && self.longest_log().is_some() {
             self.skip_voted_terms();
         }
         self.resume_voting()
@@ -265,13 +257,13 @@ impl RaftNode {
     /// Marks the store as lost: it lacks votes or entries that this member has given.
     pub(super) fn distrust_store(&mut self) -> Result<(), GroupError> {
         let mut log = self.log.lock();
-        if !log.state.store_is_lost {
+        if log.state.loss != Loss::Store {
             skua_coverage::warn!(
                 "the store is older than this member's last run; this member does not vote until the others \
                  have filled it"
             );
         }
-        (log.state.suspect, log.state.store_is_lost) = (true, true);
+        log.state.loss = Loss::Store;
         log.save(true)?;
         drop(log);
         let raft = &mut self.node.raft;

@@ -21,7 +21,7 @@ use crate::logger::logger;
 use crate::members::Membership;
 use crate::options::{LostWrites, RaftOptions, hash};
 use crate::slot::EntryKind;
-use crate::state::{PersistentState, StateFile};
+use crate::state::{Loss, PersistentState, StateFile};
 
 /// The number of bytes at the start of the log that its origin is made of.
 const LOG_FINGERPRINT_BYTES: usize = 1 << 16;
@@ -121,27 +121,25 @@ impl RaftNode {
         } else if last < hint {
             // A committed entry is missing. With `SYNC_FLUSH` a power cut cannot cause that, so the
             // store is an old copy.
-            log.state.suspect = true;
-            log.state.store_is_lost |= options.sync;
+            log.state.loss =
+                log.state.loss.max(if options.sync { Loss::Store } else { Loss::Entries });
         }
         // Before the first leader there was no entry to lose. A log that a broker brought into the
         // group has term 1 itself.
         let base = log.index.base();
         let first_term = u64::from(base.index == 1 && base.end > 0);
         if options.lost_writes == LostWrites::Acknowledged && log.state.term > first_term {
-            log.state.suspect = true;
+            log.state.loss = log.state.loss.max(Loss::Entries);
         }
-        let (applied, end) = (log.applied, log.index.end_of(log.applied)?.unwrap_or(0));
-        (log.state.committed, log.state.committed_end) = (applied, end);
+        log.save_applied(true)?;
         if !log.state.copying {
-            store.confirm(PhysicalOffset(end));
+            store.confirm(PhysicalOffset(log.state.committed_end));
         }
-        log.save(true)?;
-        if is_new && log.state.store_is_lost {
+        if is_new && log.state.loss == Loss::Store {
             skua_coverage::info!(
                 "the store is empty, so this member asks the others before it votes"
             );
-        } else if log.state.suspect {
+        } else if log.state.loss != Loss::None {
             skua_coverage::warn!(
                 "this member may have lost messages that it acknowledged; it does not vote until it has them again"
             );
@@ -182,7 +180,6 @@ impl RaftNode {
             lost_leader: None,
             ignore_disconnects_until: 0,
             timeout: (u64::MAX, 0),
-            opened: Millis(0),
             now: Millis(0),
             ticks: 0,
             removed_by: None,
@@ -275,7 +272,7 @@ fn first_state(
         tracing::info!(end = end.0, "the group starts with this broker's log");
     } else {
         // The empty store may be the replacement of a lost one. The other members know.
-        (state.suspect, state.store_is_lost) = (true, true);
+        state.loss = Loss::Store;
     }
     Ok(state)
 }

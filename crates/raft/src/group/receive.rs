@@ -8,7 +8,7 @@ use crate::error::{FrameError, GroupError};
 use crate::frame::{self, FrameBody, FrameHeader, NO_ORIGIN, PeerHello};
 use crate::members::Membership;
 use crate::options::PeerId;
-use crate::state::{INCARNATIONS_MAX, Incarnations};
+use crate::state::{INCARNATIONS_MAX, Incarnations, Loss};
 
 /// The most answers to heartbeats from one peer that the library gets in one tick. Heartbeats are
 /// sent every second tick.
@@ -17,12 +17,9 @@ const PEER_LIST_MISMATCH_ERROR: &str =
     "its dLegerPeers differs from ours, so the group does not start";
 
 /// Facts that this member knows about another one.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct PeerContact {
     pub at: Millis,
-    /// The newest life in which that member was heard, and the one before.
-    pub incarnation: u64,
-    pub previous_incarnation: u64,
     pub lacks_space_until: Millis,
     /// It has been told to stop in this life.
     pub is_leaving: bool,
@@ -30,8 +27,6 @@ pub(super) struct PeerContact {
     heartbeat_answers: (u64, u32),
     /// True if the other member knows of no committed entry.
     is_blank: bool,
-    /// True if the other member knows the members of the group.
-    has_begun: bool,
     /// A hash of the list of peers that it was started with; 0 if it has sent no hello.
     peers: u64,
 }
@@ -87,9 +82,7 @@ impl RaftNode {
             FrameBody::Hello(hello) => self.take_hello(&head, &hello)?,
             FrameBody::Raft(message) => self.take_message(&head, message)?,
             FrameBody::Offer(offer) => self.take_offer(&head, offer)?,
-            FrameBody::EntriesLost { term, last } => {
-                self.take_entries_lost(head.from, term, last)?
-            }
+            FrameBody::EntriesLost { term, last } => self.take_entries_lost(head.from, term, last),
             FrameBody::AskLastEntry => self.tell_last_entry(head.from),
             FrameBody::LastEntry { term, last } => self.take_target(head.from, term, last)?,
             FrameBody::WantBytes { at, until } => self.send_chunk(head.from, at, until)?,
@@ -136,39 +129,20 @@ impl RaftNode {
         if !self.heard.contains_key(&head.from) && self.heard.len() >= INCARNATIONS_MAX {
             return Ok(false);
         }
-        let known =
-            || self.log.lock().state.incarnations.get(&head.from).copied().unwrap_or_default();
-        let heard = self.heard.entry(head.from).or_insert_with(|| {
-            let Incarnations { last: incarnation, before: previous_incarnation } = known();
-            let lacks_space_until = Millis(0);
-            let (is_blank, has_begun, peers) = (false, true, 0);
-            let at = self.now;
-            let heartbeat_answers = (0, 0);
-            PeerContact {
-                at,
-                incarnation,
-                previous_incarnation,
-                lacks_space_until,
-                is_leaving: false,
-                heartbeat_answers,
-                is_blank,
-                has_begun,
-                peers,
-            }
-        });
-        if head.incarnation < heard.incarnation {
+        let known = self.log.lock().state.incarnations.get(&head.from).map_or(0, |it| it.last);
+        let new = PeerContact { at: self.now, ..PeerContact::default() };
+        let heard = self.heard.entry(head.from).or_insert(new);
+        if head.incarnation < known {
             return Ok(false);
         }
-        if head.incarnation > heard.incarnation {
-            (heard.incarnation, heard.previous_incarnation) = (head.incarnation, heard.incarnation);
+        if head.incarnation > known {
             heard.is_leaving = false;
             // The peer may have lost entries since its answer, so it is asked again.
             self.lost_store_check.forget(head.from);
             // Saved because the peer asks for this after its next start, and this member may
             // restart before then.
             let mut log = self.log.lock();
-            let incarnations =
-                Incarnations { last: heard.incarnation, before: heard.previous_incarnation };
+            let incarnations = Incarnations { last: head.incarnation, before: known };
             log.state.incarnations.insert(head.from, incarnations);
             log.save(true)?;
         }
@@ -176,7 +150,6 @@ impl RaftNode {
         heard.is_leaving |= *body == FrameBody::Leaves;
         heard.is_blank = head.origin == NO_ORIGIN;
         if let FrameBody::Hello(hello) = body {
-            heard.has_begun = !hello.first_members.is_empty();
             heard.peers = hello.peers;
             let disagrees = self.disagrees(hello);
             let is_over = |what: &String| what != PEER_LIST_MISMATCH_ERROR || !disagrees;
@@ -205,11 +178,7 @@ impl RaftNode {
     /// Stops this member from taking part if the members changed after the last change that it
     /// knows. An entry from a leader ends that again.
     fn take_removed(&mut self, from: u64, at: u64) {
-        let (known_at, has_begun) = {
-            let log = self.log.lock();
-            (log.state.members_at, !log.state.members.is_empty())
-        };
-        if has_begun && at > known_at && self.removed_by.is_none() {
+        if self.has_begun() && at > self.log.lock().state.members_at && self.removed_by.is_none() {
             skua_coverage::error!(
                 member = %PeerId(from),
                 "this member was removed from the group; it no longer takes part"
@@ -220,13 +189,12 @@ impl RaftNode {
 
     /// True if the sender's list of peers prevents the start of the group.
     fn disagrees(&self, hello: &PeerHello) -> bool {
-        self.log.lock().state.members.is_empty() && hello.peers != self.options.peers_hash()
+        !self.has_begun() && hello.peers != self.options.peers_hash()
     }
 
     /// Learns the group's members if this member does not know them yet.
     fn take_hello(&mut self, head: &FrameHeader, hello: &PeerHello) -> Result<(), GroupError> {
-        let has_begun = !self.log.lock().state.members.is_empty();
-        if !has_begun && !hello.first_members.is_empty() {
+        if !self.has_begun() && !hello.first_members.is_empty() {
             // If the group started with a broker's log, the members come with a copy of that log.
             let has_own_list = hello.peers == self.options.peers_hash();
             let is_own = (head.origin != NO_ORIGIN || has_own_list) && self.trusts_origin(head);
@@ -243,7 +211,7 @@ impl RaftNode {
     /// majority is enough. The wait gives a member with a log the time to be heard, because the
     /// whole group must start with that log.
     pub(super) fn try_start(&mut self) -> Result<(), GroupError> {
-        if !self.log.lock().state.members.is_empty() {
+        if self.has_begun() {
             return Ok(());
         }
         let own = self.options.peers_hash();
@@ -296,7 +264,7 @@ impl RaftNode {
             let log = self.log.lock();
             let state = &log.state;
             let floor = (state.floor.1, state.floor.0);
-            (!state.members.is_empty(), log.is_whole(), state.suspect, floor)
+            (!state.members.is_empty(), log.is_whole(), state.loss != Loss::None, floor)
         };
         let kind = message.get_msg_type();
         let asks_for_vote = matches!(kind, MsgRequestVote | MsgRequestPreVote);

@@ -31,12 +31,6 @@ pub(super) struct IncomingSnapshot {
     knows_start: bool,
 }
 
-impl IncomingSnapshot {
-    pub(crate) fn end(&self) -> u64 {
-        self.offer.end
-    }
-}
-
 /// The copy that this leader sends to a member.
 #[derive(Debug)]
 pub(super) struct OutgoingSnapshot {

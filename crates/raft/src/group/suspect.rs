@@ -12,6 +12,7 @@ use skua_protocol::Millis;
 use super::RaftNode;
 use crate::error::GroupError;
 use crate::frame::FrameBody;
+use crate::state::Loss;
 use crate::status::RaftRole;
 
 /// Milliseconds between two questions.
@@ -35,7 +36,7 @@ impl RaftNode {
 
     /// Asks the leader for its last entry, unless it has answered already.
     pub(super) fn ask_last_entry(&mut self, leader: u64, term: u64) {
-        if self.has_caught_up && !self.log.lock().state.suspect {
+        if self.has_caught_up && self.loss() == Loss::None {
             return;
         }
         let now = self.now;
@@ -91,16 +92,11 @@ impl RaftNode {
 
     /// Lets the member vote again if it has everything.
     pub(super) fn resume_voting(&mut self) -> Result<(), GroupError> {
-        let (has_begun, suspect, copying, durable) = {
-            let log = self.log.lock();
-            let (state, persisted) = (&log.state, self.node.raft.raft_log.persisted);
-            let durable = (log.index.term(persisted)?.unwrap_or(0), persisted);
-            let has_begun = !state.members.is_empty();
-            (has_begun, state.suspect, state.copying, durable)
-        };
-        if !suspect || copying || !has_begun {
+        if self.loss() == Loss::None || !self.has_begun() || self.log.lock().state.copying {
             return Ok(());
         }
+        let persisted = self.node.raft.raft_log.persisted;
+        let durable = (self.log.lock().index.term(persisted)?.unwrap_or(0), persisted);
         let term = self.node.raft.term;
         let target = self.target.as_ref().filter(|target| target.term == term);
         let is_filled = self.is_filled();
@@ -115,7 +111,7 @@ impl RaftNode {
         }
         self.target = None;
         let mut log = self.log.lock();
-        (log.state.suspect, log.state.store_is_lost) = (false, false);
+        log.state.loss = Loss::None;
         log.save(true)?;
         skua_coverage::info!("this member has all entries again and votes");
         Ok(())
@@ -123,15 +119,10 @@ impl RaftNode {
 
     /// Notes that a follower has lost entries that it had acknowledged, so that the library sends
     /// them again.
-    pub(super) fn take_entries_lost(
-        &mut self,
-        from: u64,
-        term: u64,
-        last: u64,
-    ) -> Result<(), GroupError> {
+    pub(super) fn take_entries_lost(&mut self, from: u64, term: u64, last: u64) {
         let raft = &mut self.node.raft;
         if raft.state != StateRole::Leader || raft.term != term {
-            return Ok(());
+            return;
         }
         if let Some(progress) = raft.mut_prs().get_mut(from)
             && last < progress.matched
@@ -147,6 +138,5 @@ impl RaftNode {
                 progress.become_probe();
             }
         }
-        Ok(())
     }
 }

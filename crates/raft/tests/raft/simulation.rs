@@ -56,7 +56,7 @@ impl Run {
             || self.cluster.nodes.values().filter(|node| node.id != id).all(|node| {
                 node.incarnation.as_ref().is_some_and(|incarnation| {
                     let status = incarnation.group.status();
-                    !status.suspect && status.copying.is_none() && status.last > 0
+                    !status.suspect && !status.copying && status.last > 0
                 })
             })
     }
@@ -88,7 +88,7 @@ impl Run {
         let since = self.cluster.now - cluster::UNSYNCED_MS;
         let is_well = |node: &cluster::Node| {
             let status = node.incarnation.as_ref().map(|incarnation| incarnation.group.status());
-            let is_idle = status.is_some_and(|status| !status.suspect && status.copying.is_none());
+            let is_idle = status.is_some_and(|status| !status.suspect && !status.copying);
             is_idle && node.paused_until < since && node.started < since && !node.faults.no_space
         };
         let can_tell = !self.cluster.expires && self.cluster.nodes.values().all(is_well);

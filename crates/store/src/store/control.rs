@@ -8,7 +8,7 @@ use skua_protocol::sync::lock;
 
 use super::Store;
 use crate::disk::BlockingMode;
-use crate::watermark::{Epoch, LeadershipCheck};
+use crate::watermark::{ConfirmFuture, Epoch};
 
 /// A store, with the right to open and close its log and to confirm records. A shared [`Store`] cannot
 /// be turned into this, so the broker cannot decide by itself that it leads.
@@ -185,7 +185,7 @@ impl StoreControl {
     /// Asks the group whether this broker is still its leader in `epoch`. Success means that no
     /// later leader has answered a request before this call. Returns an error if this broker is no
     /// longer leader or loses its leadership first. Without a watermark the future is ready at once.
-    pub fn confirm_leadership(&self, epoch: Epoch) -> LeadershipCheck {
+    pub fn confirm_leadership(&self, epoch: Epoch) -> ConfirmFuture {
         let check = self.watermark.request_check(epoch);
         if self.watermark.is_on()
             && let Some(tell) = self.end.on_round.get()

@@ -7,6 +7,7 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 
 use super::Store;
+use super::watermark::no_space_or;
 use crate::commit_log::RepairResult;
 use crate::disk::{BlockingMode, DiskResult};
 use crate::error::{ReadError, ReplicateError};
@@ -128,13 +129,8 @@ impl Store {
             return Err(ReplicateError::NoFileStart(at.0));
         }
         let mut dispatcher = lock(&self.dispatcher);
-        let started = self.log.begin_at(at.0).map_err(|cause| {
-            if cause.is_temporary() {
-                ReplicateError::NoSpace(cause)
-            } else {
-                self.log.fail(cause).into()
-            }
-        })?;
+        let started =
+            self.log.begin_at(at.0).map_err(no_space_or(&|cause| self.log.fail(cause)))?;
         if started {
             self.watermark.restart(at.0);
         }

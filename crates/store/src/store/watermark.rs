@@ -20,7 +20,7 @@ pub struct ExpiredQueue {
 
 /// Turns a disk error into a temporary one if the disk is full. Any other disk error stops all
 /// writes.
-fn no_space_or(
+pub(super) fn no_space_or(
     failed: &dyn Fn(DiskError) -> FatalStoreError,
 ) -> impl Fn(DiskError) -> ReplicateError {
     |cause| if cause.is_temporary() { ReplicateError::NoSpace(cause) } else { failed(cause).into() }

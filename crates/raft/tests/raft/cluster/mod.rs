@@ -554,7 +554,7 @@ impl Cluster {
                 .map(|id| {
                     cluster.nodes[id].incarnation.as_ref().map(|incarnation| {
                         let status = incarnation.group.status();
-                        let idle = !status.suspect && status.copying.is_none();
+                        let idle = !status.suspect && !status.copying;
                         (
                             idle,
                             incarnation.store.confirmed(),

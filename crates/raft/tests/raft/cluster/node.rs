@@ -15,8 +15,8 @@ use skua_protocol::{Millis, PhysicalOffset, QueueId};
 use skua_raft::{GroupError, LogHint, LogRead, PeerId, RaftNode, RaftOptions, RaftRole, log_hint};
 use skua_store::disk::{CrashKind, DiskFaults, SimDisk};
 use skua_store::{
-    AppendReceipt, ConfirmFuture, FileSize, LeadershipCheck, RepairSource, ReplicaFetchResult,
-    RetentionPolicy, Store, StoreControl, StoreOptions,
+    AppendReceipt, ConfirmFuture, FileSize, RepairSource, ReplicaFetchResult, RetentionPolicy,
+    Store, StoreControl, StoreOptions,
 };
 
 pub(crate) const TOPICS: [&str; 2] = ["TopicA", "TopicB"];
@@ -84,7 +84,7 @@ pub(crate) struct LeadershipQuestion {
     pub node: u64,
     /// The greatest committed offset of any member before the question.
     pub floor: u64,
-    answer: Pin<Box<LeadershipCheck>>,
+    answer: Pin<Box<ConfirmFuture>>,
 }
 
 impl LeadershipQuestion {
