@@ -99,7 +99,7 @@ pub use role::{
     Leadership, LeadershipChanged, LogCompleteness, MasterAddresses, PromotionError, Role,
     TakeoverPhase,
 };
-pub use runtime::{BrokerRuntime, RpcError, ScheduledTaskKind, SlaveProgress};
+pub use runtime::{BrokerRuntime, RoleRequest, RpcError, ScheduledTaskKind, SlaveProgress};
 pub use stats::Distribution;
 pub use store_options::{MachineInfo, store_options};
 pub use tiered_source::{TieredSource, snapshot_position, topic_changes};

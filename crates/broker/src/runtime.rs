@@ -4,8 +4,8 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 
 use skua_config::Settings;
-use skua_protocol::body::{Epoch, RouteData};
-use skua_protocol::request::{HandOver, HandOverResponse, RaftControl, TakeOver, TakeOverResponse};
+use skua_protocol::body::{Epoch, RaftStatus, RouteData};
+use skua_protocol::request::{HandOver, RaftControl, TakeOver};
 use skua_protocol::service::BoxFuture;
 use skua_protocol::{Command, Millis, PhysicalOffset};
 
@@ -97,20 +97,16 @@ pub trait BrokerRuntime: Send + Sync + 'static {
     fn origin(&self) -> Option<String> {
         None
     }
-    /// Does what `asked` says to the Raft group. Then returns the state of the group as JSON.
-    fn raft_control(&self, asked: RaftControl) -> BoxFuture<Result<Vec<u8>, String>>;
-    /// The state of the group that elects the master, as JSON; `None` if there is no such group.
-    fn group_status(&self) -> Option<BoxFuture<Result<Vec<u8>, String>>> {
+    /// Returns the answer to a request about roles, or why it has failed.
+    fn change_roles(&self, request: RoleRequest) -> BoxFuture<Result<Command, String>>;
+    /// The state of the Raft group; `None` if there is none.
+    fn group_status(&self) -> Option<RaftStatus> {
         None
     }
     /// Returns true if a slave or another member of the Raft group is connected from this host.
     fn has_replica_at(&self, _host: IpAddr) -> bool {
         false
     }
-    /// Hands this master's role to a slave, or returns why not.
-    fn hand_over(&self, asked: HandOver) -> BoxFuture<Result<HandOverResponse, String>>;
-    /// Takes over the master's role, or returns why not.
-    fn take_over(&self, asked: TakeOver) -> BoxFuture<Result<TakeOverResponse, String>>;
     /// The slaves of a log that ends at `end`, and the hosts that were refused because their log
     /// differs.
     fn slaves(&self, _end: PhysicalOffset) -> (Vec<SlaveProgress>, Vec<(IpAddr, String)>) {
@@ -135,6 +131,13 @@ pub trait BrokerRuntime: Send + Sync + 'static {
     /// Writes the changed keys of `settings` to the configuration file, for the next start. Does
     /// nothing if the broker was started without a file.
     fn save_settings(&self, settings: &Settings) -> io::Result<()>;
+}
+
+/// A request that the node serves, because it owns the roles.
+pub enum RoleRequest {
+    HandOver(HandOver),
+    TakeOver(TakeOver),
+    Raft(RaftControl),
 }
 
 /// A slave of this master, for operators. All offsets are physical.

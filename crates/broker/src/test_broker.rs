@@ -155,15 +155,7 @@ impl BrokerRuntime for TestRuntime {
         })
     }
 
-    fn raft_control(&self, _: RaftControl) -> BoxFuture<Result<Vec<u8>, String>> {
-        Box::pin(std::future::ready(Err("not here".to_owned())))
-    }
-
-    fn hand_over(&self, _: HandOver) -> BoxFuture<Result<HandOverResponse, String>> {
-        Box::pin(std::future::ready(Err("not here".to_owned())))
-    }
-
-    fn take_over(&self, _: TakeOver) -> BoxFuture<Result<TakeOverResponse, String>> {
+    fn change_roles(&self, _: crate::RoleRequest) -> BoxFuture<Result<Command, String>> {
         Box::pin(std::future::ready(Err("not here".to_owned())))
     }
 

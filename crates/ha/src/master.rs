@@ -4,13 +4,13 @@ mod with_epochs;
 
 use std::collections::VecDeque;
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use skua_protocol::{Millis, ReplicaSetId};
 
 use crate::auth::AdmissionPolicy;
 use crate::wire::{
-    self, AUTH_PROOF_MAGIC, EPOCH_REQUEST_MAGIC, HANDSHAKE_MAGIC, HANDSHAKE_WORDS,
-    LEARNER_EPOCH_REQUEST_MAGIC, MasterHello, PREAMBLE_WORDS, REPLICA_SET_MAGIC, SlaveHandshake,
+    self, AUTH_PROOF_MAGIC, EPOCH_REQUEST_MAGIC, HANDSHAKE_MAGIC, LEARNER_EPOCH_REQUEST_MAGIC,
+    MasterHello, PREAMBLE_WORDS, REPLICA_SET_MAGIC, SlaveHandshake,
 };
 use crate::{COMPARED_TAIL_LEN, LinkError, LogRange};
 use with_epochs::EpochLinkState;
@@ -74,8 +74,6 @@ enum MasterLinkStage {
 enum SlaveId {
     /// Slaves of RocketMQ and of Skua 0.2.0 say nothing.
     Unreported,
-    /// The next word is the id.
-    Announced,
     Reported(Option<ReplicaSetId>),
 }
 
@@ -86,10 +84,6 @@ pub struct MasterLink {
     stage: MasterLinkStage,
     input: BytesMut,
     out: VecDeque<Bytes>,
-    /// The words of an introduction that have come so far.
-    introduction: Option<Vec<i64>>,
-    /// The words of an answer to the nonce that have come so far.
-    proof: Option<Vec<u64>>,
     /// The slave may have the log.
     is_admitted: bool,
     replica_set_id: Option<ReplicaSetId>,
@@ -132,8 +126,6 @@ impl MasterLink {
             stage: MasterLinkStage::Connected { knocks: 0 },
             input: BytesMut::new(),
             out: VecDeque::new(),
-            introduction: None,
-            proof: None,
             replica_set_id: None,
             slave_id: SlaveId::Unreported,
             next: 0,
@@ -235,37 +227,45 @@ impl MasterLink {
             self.error = self.read_auto_switch(log, now).err();
             return;
         }
-        while self.input.len() >= wire::OFFSET_REPORT_LEN {
-            let word = self.input.split_to(wire::OFFSET_REPORT_LEN);
-            let word = i64::from_be_bytes(word[..].try_into().expect("split at 8"));
-            if let Err(error) = self.word(word, log, now) {
-                self.error = Some(error);
-                return;
+        self.error = self.read_words(log, now).err();
+    }
+
+    fn read_words(&mut self, log: LogRange, now: Millis) -> Result<(), LinkError> {
+        while let Some(word) = self.input.first_chunk().copied().map(i64::from_be_bytes) {
+            let is_expected = self.stage == MasterLinkStage::AwaitingHandshake;
+            match word {
+                AUTH_PROOF_MAGIC if is_expected => {
+                    let Some(answer) = self.take_message() else { break };
+                    self.is_admitted |= self.rules.admits.accepts(&answer, self.rules.group);
+                    if !self.is_admitted {
+                        return Err(LinkError::Unauthenticated);
+                    }
+                }
+                REPLICA_SET_MAGIC if is_expected && self.is_admitted => {
+                    let Some([id]) = self.take_message() else { break };
+                    self.slave_id = SlaveId::Reported(ReplicaSetId::from_word(id));
+                }
+                HANDSHAKE_MAGIC if is_expected && self.is_admitted => {
+                    let Some(words) = self.take_message() else { break };
+                    self.introduced(wire::read_introduction(&words), log)?;
+                }
+                _ => {
+                    self.input.advance(wire::OFFSET_REPORT_LEN);
+                    self.word(word, log, now)?;
+                }
             }
         }
+        Ok(())
+    }
+
+    /// Takes a magic word, and returns the `N` words after it. Takes nothing until all have come.
+    fn take_message<const N: usize>(&mut self) -> Option<[u64; N]> {
+        let words = self.input.as_chunks().0.get(1..)?.first_chunk::<N>()?.map(u64::from_be_bytes);
+        self.input.advance((1 + N) * wire::OFFSET_REPORT_LEN);
+        Some(words)
     }
 
     fn word(&mut self, word: i64, log: LogRange, now: Millis) -> Result<(), LinkError> {
-        if let Some(words) = &mut self.introduction {
-            words.push(word);
-            let Ok(words) = <&[i64; HANDSHAKE_WORDS]>::try_from(&words[..]) else {
-                return Ok(());
-            };
-            let introduction = wire::read_introduction(words);
-            self.introduction = None;
-            return self.introduced(introduction, log);
-        }
-        if let Some(words) = &mut self.proof {
-            words.push(word as u64);
-            let Ok(answer) = <&[u64; 4]>::try_from(&words[..]) else { return Ok(()) };
-            self.is_admitted |= self.rules.admits.accepts(answer, self.rules.group);
-            self.proof = None;
-            return if self.is_admitted { Ok(()) } else { Err(LinkError::Unauthenticated) };
-        }
-        if self.slave_id == SlaveId::Announced {
-            self.slave_id = SlaveId::Reported(ReplicaSetId::from_word(word as u64));
-            return Ok(());
-        }
         match (self.stage, word) {
             (
                 MasterLinkStage::Connected { .. } | MasterLinkStage::AwaitingHandshake,
@@ -275,14 +275,6 @@ impl MasterLink {
                 | EPOCH_REQUEST_MAGIC
                 | LEARNER_EPOCH_REQUEST_MAGIC,
             ) if !self.is_admitted => Err(LinkError::Unauthenticated),
-            (MasterLinkStage::AwaitingHandshake, AUTH_PROOF_MAGIC) => {
-                self.proof = Some(Vec::with_capacity(4));
-                Ok(())
-            }
-            (MasterLinkStage::AwaitingHandshake, REPLICA_SET_MAGIC) => {
-                self.slave_id = SlaveId::Announced;
-                Ok(())
-            }
             (MasterLinkStage::Connected { knocks }, -1) => {
                 self.stage = MasterLinkStage::Connected { knocks: knocks + 1 };
                 if knocks + 1 >= PREAMBLE_WORDS {
@@ -298,10 +290,6 @@ impl MasterLink {
             (MasterLinkStage::AwaitingHandshake, EPOCH_REQUEST_MAGIC) => self.send_epochs(false),
             (MasterLinkStage::AwaitingHandshake, LEARNER_EPOCH_REQUEST_MAGIC) => {
                 self.send_epochs(true)
-            }
-            (MasterLinkStage::AwaitingHandshake, HANDSHAKE_MAGIC) => {
-                self.introduction = Some(Vec::with_capacity(HANDSHAKE_WORDS));
-                Ok(())
             }
             // Java: an empty slave gets only the last file.
             (MasterLinkStage::Connected { .. } | MasterLinkStage::AwaitingHandshake, 0..) => {

@@ -10,7 +10,6 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 
-use skua_protocol::Millis;
 use skua_protocol::sync::{WakerKey, Wakers, lock};
 
 /// The most hosts whose progress is remembered after a disconnect.
@@ -45,7 +44,6 @@ pub struct ReplicaProgress {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaStatus {
     pub addr: SocketAddr,
-    pub since: Millis,
     pub progress: ReplicaProgress,
     pub in_sync: bool,
 }
@@ -53,19 +51,11 @@ pub struct ReplicaStatus {
 #[derive(Debug)]
 struct ReplicaEntry {
     addr: SocketAddr,
-    since: Millis,
     progress: ReplicaProgress,
     /// The offset that the slave had reported when a later connection with the same broker id
     /// started to report.
     succeeded_at: Option<u64>,
     is_reported: bool,
-}
-
-impl ReplicaEntry {
-    fn new(addr: SocketAddr, since: Millis) -> Self {
-        let progress = ReplicaProgress::default();
-        Self { addr, since, progress, succeeded_at: None, is_reported: false }
-    }
 }
 
 /// Two running slaves that have the same broker id.
@@ -110,11 +100,13 @@ impl Replicas {
     }
 
     /// Adds a row for a new connection.
-    pub fn connected(self: &Arc<Self>, addr: SocketAddr, now: Millis) -> Replica {
+    pub fn connected(self: &Arc<Self>, addr: SocketAddr) -> Replica {
         let mut table = self.table();
         let row = table.next_row;
         table.next_row += 1;
-        table.rows.insert(row, ReplicaEntry::new(addr, now));
+        let progress = ReplicaProgress::default();
+        let entry = ReplicaEntry { addr, progress, succeeded_at: None, is_reported: false };
+        table.rows.insert(row, entry);
         Replica { replicas: Arc::clone(self), row, host: addr.ip() }
     }
 
@@ -138,11 +130,6 @@ impl Replicas {
         end.saturating_sub(offset) <= self.gap_max
     }
 
-    /// The offset up to which `copies` slaves have the log.
-    pub fn held_by(&self, copies: usize) -> u64 {
-        self.held(RequiredSlaveAcks::AtLeast(copies))
-    }
-
     /// The offset up to which the copies exist.
     pub fn held(&self, copies: RequiredSlaveAcks) -> u64 {
         self.table().held(copies, self.gap_max)
@@ -157,7 +144,6 @@ impl Replicas {
         let table = self.table();
         let view = |row: &ReplicaEntry| ReplicaStatus {
             addr: row.addr,
-            since: row.since,
             progress: row.progress,
             in_sync: row.progress.reported.is_some_and(|reported| self.is_near(reported, end)),
         };
@@ -383,12 +369,12 @@ mod tests {
             replicas.wait(100, RequiredSlaveAcks::AtLeast(2)),
         );
         assert!(poll(&mut one).is_pending() && poll(&mut two).is_pending());
-        let a = replicas.connected(host(1), Millis(0));
+        let a = replicas.connected(host(1));
         a.update(holds(99, None));
         assert!(poll(&mut one).is_pending());
         a.update(holds(100, None));
         assert!(poll(&mut one).is_ready() && poll(&mut two).is_pending());
-        let b = replicas.connected(host(2), Millis(0));
+        let b = replicas.connected(host(2));
         b.update(ReplicaProgress { requested: Some(0), sent: 500, ..ReplicaProgress::default() });
         assert!(poll(&mut two).is_pending(), "what was only sent does not count");
         b.update(holds(200, None));
@@ -398,14 +384,17 @@ mod tests {
     #[test]
     fn a_send_counts_the_slaves_without_allocating() {
         let replicas = Replicas::new(1000);
-        let rows = [1, 2, 3].map(|last| replicas.connected(host(last), Millis(0)));
+        let rows = [1, 2, 3].map(|last| replicas.connected(host(last)));
         for (row, (acked, id)) in rows.iter().zip([(100, Some(1)), (5000, None), (4500, Some(2))]) {
             row.update(holds(acked, id));
         }
         let counted = allocation_counter::measure(|| {
             assert_eq!([0, 5000, 6000, 6001].map(|end| replicas.in_sync(end)), [3, 2, 1, 0]);
             assert!(poll(&mut replicas.wait(4500, RequiredSlaveAcks::EverySynced(1))).is_ready());
-            assert_eq!([1, 2, 3, 4].map(|copies| replicas.held_by(copies)), [5000, 4500, 100, 0]);
+            assert_eq!(
+                [1, 2, 3, 4].map(|copies| replicas.held(RequiredSlaveAcks::AtLeast(copies))),
+                [5000, 4500, 100, 0]
+            );
         });
         assert_eq!(counted.count_total, 0);
     }
@@ -415,7 +404,7 @@ mod tests {
         let replicas = Replicas::new(1000);
         let mut one = replicas.wait(100, RequiredSlaveAcks::AtLeast(1));
         assert!(poll(&mut one).is_pending());
-        let slave = replicas.connected(host(1), Millis(0));
+        let slave = replicas.connected(host(1));
         slave.update(holds(100, None));
         drop(slave);
         assert!(poll(&mut one).is_ready());
@@ -425,7 +414,7 @@ mod tests {
     #[test]
     fn two_connections_with_one_broker_id_are_one_slave() {
         let replicas = Replicas::new(1000);
-        let rows = [1, 2].map(|last| replicas.connected(host(last), Millis(0)));
+        let rows = [1, 2].map(|last| replicas.connected(host(last)));
         rows.iter().for_each(|row| assert_eq!(row.update(holds(100, Some(1))), None));
         assert_eq!(replicas.in_sync(100), 1);
         assert!(poll(&mut replicas.wait(100, RequiredSlaveAcks::AtLeast(2))).is_pending());
@@ -435,9 +424,9 @@ mod tests {
     fn a_second_slave_with_a_broker_id_is_told_once_and_a_new_connection_of_one_is_not() {
         let replicas = Replicas::new(1000);
         let (one, other) = (host(1), host(2));
-        let first = replicas.connected(one, Millis(0));
+        let first = replicas.connected(one);
         assert_eq!(first.update(holds(100, Some(1))), None);
-        let second = replicas.connected(other, Millis(1));
+        let second = replicas.connected(other);
         assert_eq!(second.update(holds(100, Some(1))), None);
         assert_eq!(first.update(holds(100, Some(1))), None, "the earlier connection ends");
         assert_eq!(second.update(holds(150, Some(1))), None);
@@ -451,7 +440,7 @@ mod tests {
     #[test]
     fn every_synced_slave_is_waited_for_until_it_is_gone() {
         let replicas = Replicas::new(50);
-        let rows = [1, 2].map(|last| replicas.connected(host(last), Millis(0)));
+        let rows = [1, 2].map(|last| replicas.connected(host(last)));
         rows[0].update(holds(100, None));
         rows[1].update(holds(90, None));
         let mut all = replicas.wait(100, RequiredSlaveAcks::EverySynced(1));

@@ -160,11 +160,13 @@ pub(crate) fn adopt(id: ReplicaSetId) -> Bytes {
     numbers(FRAME_KIND_ADOPT, &[ReplicaSetId::to_word(Some(id))])
 }
 
+/// A message of a Skua slave.
+fn words(magic: i64, rest: &[u64]) -> Bytes {
+    [magic as u64].iter().chain(rest).flat_map(|word| word.to_be_bytes()).collect()
+}
+
 pub(crate) fn replica_set(id: Option<ReplicaSetId>) -> Bytes {
-    [REPLICA_SET_MAGIC as u64, ReplicaSetId::to_word(id)]
-        .into_iter()
-        .flat_map(u64::to_be_bytes)
-        .collect()
+    words(REPLICA_SET_MAGIC, &[ReplicaSetId::to_word(id)])
 }
 
 pub(crate) fn accepted() -> Bytes {
@@ -230,39 +232,20 @@ pub(crate) fn read_control(content: &[u8]) -> ControlFrame {
 }
 
 pub(crate) fn proof(answer: &[u64; 4]) -> Bytes {
-    let words = [AUTH_PROOF_MAGIC as u64].into_iter().chain(answer.iter().copied());
-    words.flat_map(u64::to_be_bytes).collect()
+    words(AUTH_PROOF_MAGIC, answer)
 }
 
-pub(crate) fn introduction(introduction: &SlaveHandshake) -> Bytes {
-    let mut bytes = BytesMut::with_capacity((1 + HANDSHAKE_WORDS) * OFFSET_REPORT_LEN);
-    bytes.put_i64(HANDSHAKE_MAGIC);
-    bytes.put_i64(introduction.broker_id);
-    for word in [
-        introduction.group,
-        introduction.file_size,
-        introduction.log.min,
-        introduction.log.end,
-        introduction.tail_from,
-    ] {
-        bytes.put_u64(word);
-    }
-    bytes.put_u64(u64::from(introduction.tail_crc));
-    bytes.put_u64(introduction.begin);
-    bytes.freeze()
+pub(crate) fn introduction(handshake: &SlaveHandshake) -> Bytes {
+    let SlaveHandshake { broker_id, group, file_size, log, tail_from, tail_crc, begin } =
+        *handshake;
+    let (id, crc) = (broker_id as u64, tail_crc.into());
+    words(HANDSHAKE_MAGIC, &[id, group, file_size, log.min, log.end, tail_from, crc, begin])
 }
 
-pub(crate) fn read_introduction(words: &[i64; HANDSHAKE_WORDS]) -> SlaveHandshake {
-    let [broker_id, group, file_size, min, end, tail_from, tail_crc, begin] = *words;
-    SlaveHandshake {
-        broker_id,
-        group: group as u64,
-        file_size: file_size as u64,
-        log: LogRange { min: min as u64, end: end as u64 },
-        tail_from: tail_from as u64,
-        tail_crc: tail_crc as u32,
-        begin: begin as u64,
-    }
+pub(crate) fn read_introduction(words: &[u64; HANDSHAKE_WORDS]) -> SlaveHandshake {
+    let [id, group, file_size, min, end, tail_from, crc, begin] = *words;
+    let (broker_id, log, tail_crc) = (id as i64, LogRange { min, end }, crc as u32);
+    SlaveHandshake { broker_id, group, file_size, log, tail_from, tail_crc, begin }
 }
 
 /// Identifies a broker name within its cluster. A master and its slaves have the same number.

@@ -158,7 +158,9 @@ impl BrokerNode {
             control.become_replica();
             store.set_timer_delivers(false);
         }
-        let net = group.as_ref().map(|group| raft::network(runtime, group, address.clone(), &auth));
+        let net = group
+            .as_ref()
+            .map(|group| raft::PeerNetwork::new(runtime, group, address.clone(), &auth));
         let leader_check = match &net {
             Some(net) => raft::leader_check(runtime, net, &auth),
             None => replica_set.as_ref().and_then(|set| set.check(&store, &auth)),

@@ -6,24 +6,23 @@ use std::sync::Arc;
 
 use futures_util::future::select_ok;
 use futures_util::task::AtomicWaker;
-use skua_broker::{BrokerRuntime, RpcError, ScheduledTaskKind, SlaveProgress};
+use skua_broker::{BrokerRuntime, RoleRequest, RpcError, ScheduledTaskKind, SlaveProgress};
 use skua_config::Settings;
 use skua_ha::{ReplicaProgress, ReplicaStatus, Replicas};
-use skua_protocol::body::{Epoch, RouteData};
-use skua_protocol::request::{HandOver, HandOverResponse, RaftControl, TakeOver, TakeOverResponse};
+use skua_protocol::body::{Epoch, RaftStatus, RouteData};
 use skua_protocol::service::BoxFuture;
 use skua_protocol::{Command, Millis, PhysicalOffset, ResponseCode};
 use skua_remoting::CallError;
 use tokio::sync::Semaphore;
 
 use crate::elector::ElectorReplication;
-use crate::elector::raft::PeerNetwork;
+use crate::elector::raft::{self, PeerNetwork};
 use crate::peer_brokers::PeerBrokerClient;
 use crate::registration::RegistrationRequests;
 use crate::repair_peers::RepairPeers;
 use crate::replica_set::ReplicaSet;
 use crate::replication::EpochLog;
-use crate::role_requests::{RoleRequest, RoleRequestSender};
+use crate::role_requests::RoleRequestSender;
 use crate::routes::RouteCache;
 use crate::runtime::{RpcClient, Runtime};
 
@@ -97,8 +96,7 @@ impl BrokerRuntime for OutboundCalls {
 
     fn master_is_at(&self, ha: &str, address: Option<&str>) {
         self.ask_controller();
-        let (ha, address) = (ha.to_owned(), address.map(str::to_owned));
-        self.role_requests.hint(RoleRequest::MasterIsAt { ha, address });
+        self.role_requests.master_is_at(ha.to_owned(), address.map(str::to_owned));
     }
 
     fn slaves(&self, end: PhysicalOffset) -> (Vec<SlaveProgress>, Vec<(IpAddr, String)>) {
@@ -198,26 +196,17 @@ impl BrokerRuntime for OutboundCalls {
         Box::pin(async move { neighbours.call(&name, request, timeout_ms).await })
     }
 
-    fn raft_control(&self, asked: RaftControl) -> BoxFuture<Result<Vec<u8>, String>> {
-        self.role_requests.call(|reply| RoleRequest::Raft(asked, reply))
+    fn change_roles(&self, request: RoleRequest) -> BoxFuture<Result<Command, String>> {
+        self.role_requests.call(request)
     }
 
-    fn group_status(&self) -> Option<BoxFuture<Result<Vec<u8>, String>>> {
-        let asked = RaftControl { action: "status".into(), id: None, address: None };
-        self.group.is_some().then(|| self.raft_control(asked))
+    fn group_status(&self) -> Option<RaftStatus> {
+        Some(raft::describe(&self.group.as_ref()?.status()))
     }
 
     fn has_replica_at(&self, host: IpAddr) -> bool {
         self.replicas.has_slave_at(host)
             || self.group.as_ref().is_some_and(|group| group.has_guest_at(host))
-    }
-
-    fn hand_over(&self, asked: HandOver) -> BoxFuture<Result<HandOverResponse, String>> {
-        self.role_requests.call(|reply| RoleRequest::HandOver(asked, reply))
-    }
-
-    fn take_over(&self, asked: TakeOver) -> BoxFuture<Result<TakeOverResponse, String>> {
-        self.role_requests.call(|reply| RoleRequest::TakeOver(asked, reply))
     }
 
     fn save_settings(&self, settings: &Settings) -> io::Result<()> {

@@ -117,15 +117,22 @@ impl ReplicaSet {
         Ok(epoch.filter(|_| self.id().is_some() && id_in(&answer) == self.id()))
     }
 
-    /// The check for connections to the other brokers of this replica set. `None` if they would
-    /// refuse the question.
+    /// Keeps forwarded requests and copies of tables away from a broker of another replica set.
     pub(crate) fn check(
         self: &Arc<Self>,
         store: &Arc<Store>,
         auth: &PeerAuth,
     ) -> Option<Arc<dyn ServerCheck>> {
-        let (set, store, account) = (self.clone(), store.clone(), auth.account.clone());
-        auth.may_ask().then(|| Arc::new(ReplicaSetCheck { set, store, account }) as _)
+        let (set, store) = (self.clone(), store.clone());
+        origin_check(&self.runtime, auth, move |answer| {
+            match ReplicaSetId::conflict(set.settled_id(&store), id_in(answer)) {
+                Some((own, other)) => Err(format!(
+                    "this broker belongs to replica set {other}, not to {own}; check namesrvAddr, \
+                     brokerIP1 and DNS"
+                )),
+                None => Ok(()),
+            }
+        })
     }
 }
 
@@ -144,19 +151,6 @@ fn decode(text: &str) -> Option<(ReplicaSetId, bool)> {
 fn question() -> Command {
     let mut request = Command::request(&GetBrokerHaStatus {});
     request.fields.push(GROUP_ORIGIN_FIELD, "true");
-    request
-}
-
-/// The question of a [`ServerCheck`], which must sign its request itself.
-pub(crate) fn signed_check_request(
-    runtime: &Runtime,
-    account: Option<&Credentials>,
-    to: SocketAddr,
-) -> Command {
-    let mut request = question();
-    if let Some(account) = account {
-        account.sign_for(&mut request, to, runtime.now());
-    }
     request
 }
 
@@ -188,32 +182,40 @@ pub(crate) async fn origin_at(
         .and_then(|origin| u64::from_str_radix(origin, 16).ok()))
 }
 
-/// Keeps forwarded requests and copies of tables away from a broker of another replica set.
-struct ReplicaSetCheck {
-    set: Arc<ReplicaSet>,
-    store: Arc<Store>,
-    account: Option<Credentials>,
+/// A check that asks each broker for its replica set or Raft group. `None` with access control but
+/// without an account for brokers, because the question would be refused.
+pub(crate) fn origin_check(
+    runtime: &Runtime,
+    auth: &PeerAuth,
+    judge: impl Fn(&Command) -> Result<(), String> + Send + Sync + 'static,
+) -> Option<Arc<dyn ServerCheck>> {
+    let check = OriginCheck { runtime: runtime.clone(), account: auth.account.clone(), judge };
+    auth.may_ask().then(|| Arc::new(check) as _)
 }
 
-impl fmt::Debug for ReplicaSetCheck {
+struct OriginCheck<F> {
+    runtime: Runtime,
+    account: Option<Credentials>,
+    judge: F,
+}
+
+impl<F> fmt::Debug for OriginCheck<F> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("SameReplicaSet")
+        f.write_str("OriginCheck")
     }
 }
 
-impl ServerCheck for ReplicaSetCheck {
+impl<F: Fn(&Command) -> Result<(), String> + Send + Sync + 'static> ServerCheck for OriginCheck<F> {
     fn request(&self, to: SocketAddr) -> Command {
-        signed_check_request(&self.set.runtime, self.account.as_ref(), to)
+        let mut request = question();
+        if let Some(account) = &self.account {
+            account.sign_for(&mut request, to, self.runtime.now());
+        }
+        request
     }
 
     fn judge(&self, answer: &Command) -> Result<(), String> {
-        match ReplicaSetId::conflict(self.set.settled_id(&self.store), id_in(answer)) {
-            Some((own, other)) => Err(format!(
-                "this broker belongs to replica set {other}, not to {own}; check namesrvAddr, \
-                 brokerIP1 and DNS"
-            )),
-            None => Ok(()),
-        }
+        (self.judge)(answer)
     }
 }
 

@@ -46,18 +46,13 @@ pub(crate) struct Promotion {
 }
 
 /// Why a handover has failed.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
 pub(crate) enum HandoverError {
     /// No other broker has become master, so this one goes on.
     NothingDone(String),
     /// Another broker may be master, so this one accepts no more requests.
     Unknown(String),
-}
-
-impl std::fmt::Display for HandoverError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (Self::NothingDone(cause) | Self::Unknown(cause)) = self;
-        f.write_str(cause)
-    }
 }
 
 /// A log that a handover has closed.

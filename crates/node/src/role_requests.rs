@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use skua_protocol::request::{HandOver, HandOverResponse, RaftControl, TakeOver, TakeOverResponse};
+use skua_broker::RoleRequest;
+use skua_protocol::Command;
 use skua_protocol::service::BoxFuture;
 use tokio::sync::{mpsc, oneshot};
 
@@ -16,34 +17,27 @@ const QUEUED_REQUESTS_MAX: usize = 64;
 const IN_GROUP_ERROR: &str = "its group decides who is master";
 const NO_GROUP_ERROR: &str = "this broker is in no group that elects its master";
 
-type Reply<T> = oneshot::Sender<Result<T, String>>;
-
-pub(crate) enum RoleRequest {
+pub(crate) enum RoleEvent {
     MasterIsAt { ha: String, address: Option<String> },
-    HandOver(HandOver, Reply<HandOverResponse>),
-    TakeOver(TakeOver, Reply<TakeOverResponse>),
-    Raft(RaftControl, Reply<Vec<u8>>),
+    Request(RoleRequest, oneshot::Sender<Result<Command, String>>),
 }
 
-pub(crate) struct RoleRequestSender(mpsc::Sender<RoleRequest>);
+pub(crate) struct RoleRequestSender(mpsc::Sender<RoleEvent>);
 
-pub(crate) fn channel() -> (RoleRequestSender, mpsc::Receiver<RoleRequest>) {
+pub(crate) fn channel() -> (RoleRequestSender, mpsc::Receiver<RoleEvent>) {
     let (sender, receiver) = mpsc::channel(QUEUED_REQUESTS_MAX);
     (RoleRequestSender(sender), receiver)
 }
 
 impl RoleRequestSender {
     /// Drops the hint if the queue is full.
-    pub(crate) fn hint(&self, request: RoleRequest) {
-        let _ = self.0.try_send(request);
+    pub(crate) fn master_is_at(&self, ha: String, address: Option<String>) {
+        let _ = self.0.try_send(RoleEvent::MasterIsAt { ha, address });
     }
 
-    pub(crate) fn call<T: Send + 'static>(
-        &self,
-        request: impl FnOnce(Reply<T>) -> RoleRequest,
-    ) -> BoxFuture<Result<T, String>> {
+    pub(crate) fn call(&self, request: RoleRequest) -> BoxFuture<Result<Command, String>> {
         let (reply, answer) = oneshot::channel();
-        let (sender, request) = (self.0.clone(), request(reply));
+        let (sender, request) = (self.0.clone(), RoleEvent::Request(request, reply));
         Box::pin(async move {
             sender.send(request).await.map_err(|_| BROKER_STOPPING_ERROR)?;
             answer.await.map_err(|_| BROKER_STOPPING_ERROR)?
@@ -54,7 +48,7 @@ impl RoleRequestSender {
 /// Each request gets a task, because a change of roles must not stop halfway when its connection ends.
 pub(crate) async fn serve(
     runtime: Runtime,
-    mut requests: mpsc::Receiver<RoleRequest>,
+    mut requests: mpsc::Receiver<RoleEvent>,
     role: Arc<RoleChanger>,
     switch: Option<Arc<MasterSwitch>>,
     group: Option<Arc<RaftAdmin>>,
@@ -63,17 +57,19 @@ pub(crate) async fn serve(
         let (switch, group) =
             (switch.clone().ok_or(IN_GROUP_ERROR), group.clone().ok_or(NO_GROUP_ERROR));
         match request {
-            RoleRequest::MasterIsAt { ha, address } => {
+            RoleEvent::MasterIsAt { ha, address } => {
                 role.master_found(Some(&ha), address.as_deref())
             }
-            RoleRequest::HandOver(asked, reply) => runtime.detach(async move {
-                let _ = reply.send(async { switch?.hand_over(asked).await }.await);
-            }),
-            RoleRequest::TakeOver(asked, reply) => runtime.detach(async move {
-                let _ = reply.send(async { switch?.take_over(asked).await }.await);
-            }),
-            RoleRequest::Raft(asked, reply) => runtime.detach(async move {
-                let _ = reply.send(async { group?.handle(asked).await }.await);
+            RoleEvent::Request(request, reply) => runtime.detach(async move {
+                let ok = Command::success();
+                let answer = async {
+                    Ok(match request {
+                        RoleRequest::HandOver(it) => ok.with_header(&switch?.hand_over(it).await?),
+                        RoleRequest::TakeOver(it) => ok.with_header(&switch?.take_over(it).await?),
+                        RoleRequest::Raft(it) => group?.handle(it).await?,
+                    })
+                };
+                let _ = reply.send(answer.await);
             }),
         }
     }

@@ -8,7 +8,7 @@ mod target;
 
 use std::sync::Arc;
 
-use skua_protocol::body::{AuditEntry, RaftStatus};
+use skua_protocol::body::AuditEntry;
 use skua_protocol::permission::RequiredPermission;
 use skua_protocol::request::GetChanges;
 use skua_protocol::service::ServiceOutcome;
@@ -131,11 +131,11 @@ fn record_roles(
     let broker = call.broker.clone();
     let entry = AuditEntry { target: broker.identity.name.clone(), ..entry };
     Ok(ServiceOutcome::Later(Box::pin(async move {
-        let old = roles(&broker).await;
+        let old = roles(&broker);
         let new = "unknown, because the sender did not wait for the answer".to_owned();
         let mut begun = AuditGuard { broker, entry: Some(AuditEntry { new, ..entry.clone() }) };
         let answer = work.await;
-        let new = roles(&begun.broker).await;
+        let new = roles(&begun.broker);
         begun.entry = (old != new).then(|| AuditEntry {
             old: differing(&old, &new, |_| false),
             new: differing(&new, &old, |_| false),
@@ -161,13 +161,11 @@ impl Drop for AuditGuard {
 }
 
 /// The leader and the members of the broker's group; without a group, the broker's own role.
-async fn roles(broker: &Broker) -> AuditValues {
+fn roles(broker: &Broker) -> AuditValues {
     let Some(status) = broker.runtime.group_status() else {
         let role = if broker.role() == Role::Master { "master" } else { "slave" };
         return [(broker.identity.address.clone(), role.to_owned())].into();
     };
-    let body = status.await.unwrap_or_default();
-    let status: RaftStatus = json::from_trusted(&body).unwrap_or_default();
     let members = status
         .members
         .into_iter()

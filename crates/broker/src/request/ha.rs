@@ -3,19 +3,19 @@
 
 use skua_protocol::body::{EpochCache, HaClientInfo, HaConnectionInfo, HaRuntimeInfo, RaftStatus};
 use skua_protocol::request::{
-    ExchangeBrokerHaInfo, ExchangeBrokerHaInfoResponse, HandOver, RaftControl, ReadLog,
-    ResetMasterFlushOffset, TakeOver,
+    ExchangeBrokerHaInfo, ExchangeBrokerHaInfoResponse, ReadLog, ResetMasterFlushOffset,
 };
 use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis, PhysicalOffset, ResponseCode, json};
 use skua_store::ReplicaFetchResult;
 
-use super::context::{HandlerOutcome, HandlerResult, RequestContext, reply};
+use super::context::{HandlerOutcome, HandlerResult, RequestContext};
 use crate::broker::Broker;
 use crate::broker::controlled::{
     IS_LEARNER_FIELD, IS_SKUA_FIELD, KNOWN_EPOCH_FIELD, LACKS_SPACE_FIELD,
 };
 use crate::error::RequestError;
+use crate::runtime::RoleRequest;
 
 /// Answers a slave with this master's address. If the request has an address, this slave notes it as
 /// its master's.
@@ -88,7 +88,7 @@ pub const GROUP_ORIGIN_FIELD: &str = "groupOrigin";
 /// A further field of that answer, with the [epoch in the log](Broker::logged_epoch).
 pub const EPOCH_FIELD: &str = "loggedEpoch";
 
-pub(crate) fn status(call: &RequestContext<'_>, request: Command) -> ServiceOutcome {
+pub(crate) fn status(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let RequestContext { broker, now, .. } = *call;
     if request.fields.get(GROUP_ORIGIN_FIELD).is_some() {
         let mut answer = Command::success();
@@ -99,22 +99,13 @@ pub(crate) fn status(call: &RequestContext<'_>, request: Command) -> ServiceOutc
         if broker.is_master() || broker.has_tables_from_log() {
             answer.fields.push(EPOCH_FIELD, broker.logged_epoch().to_string());
         }
-        return ServiceOutcome::Reply(answer);
+        return Ok(answer);
     }
-    let Some(done) = broker.runtime.group_status() else { return reply(status_of_pair(broker)) };
-    let broker = broker.clone();
-    ServiceOutcome::Later(Box::pin(async move {
-        let seen = done.await.and_then(|body| {
-            json::from_slice::<RaftStatus>(&body).map_err(|error| error.to_string())
-        });
-        match seen {
-            Ok(seen) => {
-                let body = json::to_vec(&status_of_group(&broker, &seen, now));
-                Command::success().with_body(body)
-            }
-            Err(cause) => RequestError::Raft(cause).answer(),
-        }
-    }))
+    let info = match broker.runtime.group_status() {
+        Some(seen) => status_of_group(broker, &seen, now),
+        None => status_of_pair(broker),
+    };
+    Ok(Command::success().with_body(json::to_vec(&info)))
 }
 
 /// The leader shows the other members as slaves. The others show their leader as master.
@@ -154,7 +145,7 @@ fn status_of_group(broker: &Broker, seen: &RaftStatus, now: Millis) -> HaRuntime
     info
 }
 
-fn status_of_pair(broker: &Broker) -> HandlerResult {
+fn status_of_pair(broker: &Broker) -> HaRuntimeInfo {
     let end = broker.store.appended().0;
     let mut info = HaRuntimeInfo { master: !broker.role.is_slave(), ..HaRuntimeInfo::default() };
     if broker.role.is_slave() {
@@ -183,7 +174,7 @@ fn status_of_pair(broker: &Broker) -> HandlerResult {
             });
         }
     }
-    Ok(Command::success().with_body(json::to_vec(&info)))
+    info
 }
 
 /// Java: a slave notes how far the master's log was on the disk, for its own start.
@@ -237,39 +228,26 @@ pub(crate) fn escaped(call: &RequestContext<'_>, request: Command) -> HandlerRes
 
 /// Does what operators ask of the group.
 pub(crate) fn raft_control(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
-    let broker = call.broker;
-    let header: RaftControl = request.header()?;
-    let done = broker.runtime.raft_control(header);
-    Ok(ServiceOutcome::Later(Box::pin(async move {
-        match done.await {
-            Ok(body) => Command::success().with_body(body),
-            Err(cause) => RequestError::Raft(cause).answer(),
-        }
-    })))
+    Ok(ask_node(call.broker, RoleRequest::Raft(request.header()?), RequestError::Raft))
 }
 
 /// Hands this master's role to a slave, for an operator.
 pub(crate) fn hand_over(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
-    let broker = call.broker;
-    let header: HandOver = request.header()?;
-    let done = broker.runtime.hand_over(header);
-    Ok(ServiceOutcome::Later(Box::pin(async move {
-        match done.await {
-            Ok(done) => Command::success().with_header(&done),
-            Err(cause) => RequestError::NotHandedOver(cause).answer(),
-        }
-    })))
+    Ok(ask_node(call.broker, RoleRequest::HandOver(request.header()?), RequestError::NotHandedOver))
 }
 
 /// Takes over the master's role.
 pub(crate) fn take_over(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
-    let broker = call.broker;
-    let header: TakeOver = request.header()?;
-    let done = broker.runtime.take_over(header);
-    Ok(ServiceOutcome::Later(Box::pin(async move {
-        match done.await {
-            Ok(done) => Command::success().with_header(&done),
-            Err(cause) => RequestError::NotTakenOver(cause).answer(),
-        }
-    })))
+    Ok(ask_node(call.broker, RoleRequest::TakeOver(request.header()?), RequestError::NotTakenOver))
+}
+
+fn ask_node(
+    broker: &Broker,
+    asked: RoleRequest,
+    error: fn(String) -> RequestError,
+) -> ServiceOutcome {
+    let done = broker.runtime.change_roles(asked);
+    ServiceOutcome::Later(Box::pin(
+        async move { done.await.unwrap_or_else(|why| error(why).answer()) },
+    ))
 }

@@ -11,7 +11,6 @@ use skua_broker::{
 };
 use skua_config::{Environment, Properties, ServerRole, Settings};
 use skua_protocol::body::RouteData;
-use skua_protocol::request::{HandOver, HandOverResponse, RaftControl, TakeOver, TakeOverResponse};
 use skua_protocol::service::{BoxFuture, ConnectionId, Peer, PeerError, Service, ServiceOutcome};
 use skua_protocol::{Command, Millis};
 use skua_store::disk::SimDisk;
@@ -165,16 +164,8 @@ impl BrokerRuntime for Alone {
         ready(Err(RpcError::NotSent(format!("nobody is at {addr}"))))
     }
 
-    fn raft_control(&self, _: RaftControl) -> BoxFuture<Result<Vec<u8>, String>> {
+    fn change_roles(&self, _: skua_broker::RoleRequest) -> BoxFuture<Result<Command, String>> {
         ready(Err("no group".to_owned()))
-    }
-
-    fn hand_over(&self, _: HandOver) -> BoxFuture<Result<HandOverResponse, String>> {
-        ready(Err("no slave".to_owned()))
-    }
-
-    fn take_over(&self, _: TakeOver) -> BoxFuture<Result<TakeOverResponse, String>> {
-        ready(Err("no master".to_owned()))
     }
 
     fn local_text(&self, at: Millis) -> String {

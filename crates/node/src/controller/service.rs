@@ -303,8 +303,7 @@ impl ControllerService {
             Handler::Group => {
                 let (group, asked) = (self.group.clone(), request.header()?);
                 ServiceOutcome::Later(Box::pin(async move {
-                    let status = group.handle(asked).await.map_err(ControllerError::Failed);
-                    or_refusal(status.map(|status| Command::success().with_body(status)))
+                    or_refusal(group.handle(asked).await.map_err(ControllerError::Failed))
                 }))
             }
         })

@@ -199,8 +199,7 @@ async fn run(
     let end = shared.store.appended();
     shared.store.flushed(end).await.map_err(std::io::Error::other)?;
     let trusted = shared.replicas.trusted(addr.ip());
-    let replica =
-        (to == AllowedPeer::Slaves).then(|| shared.replicas.connected(addr, runtime.now()));
+    let replica = (to == AllowedPeer::Slaves).then(|| shared.replicas.connected(addr));
     let mut holder = None;
     let admits = admits(shared, addr, local).await.map_err(std::io::Error::other)?;
     let mut link = MasterLink::new(rules(shared, to, admits), trusted, runtime.monotonic())

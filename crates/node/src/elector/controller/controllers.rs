@@ -182,40 +182,32 @@ pub(super) fn has_no_effect(error: &anyhow::Error) -> bool {
         || refusal(error).is_some_and(|code| checks.contains(&code))
 }
 
-/// Sends heartbeats to all controllers. When this is dropped, its connections end, and the
-/// controllers take the broker for dead at once.
-pub(super) struct HeartbeatSender {
-    _task: Task,
-}
-
-impl HeartbeatSender {
-    /// Returns when the leader has answered a heartbeat, so that it can elect this broker. `client`
-    /// must have no other user.
-    pub(crate) async fn start(
-        controllers: Arc<ControllerClient>,
-        client: RpcClient,
-        interval: Duration,
-        heartbeat: impl Fn() -> BrokerHeartbeat + Send + Sync + 'static,
-    ) -> anyhow::Result<Self> {
-        controllers.send_heartbeat(&client, controllers.leader().await?, heartbeat()).await?;
-        let spawner = controllers.runtime.clone();
-        let task = spawner.spawn(async move {
-            let (runtime, mut calls) = (&controllers.runtime, Vec::new());
-            loop {
-                calls.retain_mut(Task::is_running);
-                let mut addrs = controllers.addrs();
-                addrs.extend(lock(&controllers.leader).clone());
-                lock(&controllers.heartbeats).retain(|addr, _| addrs.contains(addr));
-                for addr in addrs {
-                    let (own, client, heartbeat) =
-                        (controllers.clone(), client.clone(), heartbeat());
-                    calls.push(runtime.spawn(async move {
-                        let _ = own.send_heartbeat(&client, addr, heartbeat).await;
-                    }));
-                }
-                runtime.sleep(interval).await;
+/// Starts a task that sends heartbeats to all controllers. When it is dropped, its connections end, and
+/// the controllers take the broker for dead at once.
+///
+/// Returns when the leader has answered a heartbeat, so that it can elect this broker.
+pub(super) async fn start_heartbeats(
+    controllers: Arc<ControllerClient>,
+    interval: Duration,
+    heartbeat: impl Fn() -> BrokerHeartbeat + Send + Sync + 'static,
+) -> anyhow::Result<Task> {
+    let client = controllers.runtime.client();
+    controllers.send_heartbeat(&client, controllers.leader().await?, heartbeat()).await?;
+    let spawner = controllers.runtime.clone();
+    Ok(spawner.spawn(async move {
+        let (runtime, mut calls) = (&controllers.runtime, Vec::new());
+        loop {
+            calls.retain_mut(Task::is_running);
+            let mut addrs = controllers.addrs();
+            addrs.extend(lock(&controllers.leader).clone());
+            lock(&controllers.heartbeats).retain(|addr, _| addrs.contains(addr));
+            for addr in addrs {
+                let (own, client, heartbeat) = (controllers.clone(), client.clone(), heartbeat());
+                calls.push(runtime.spawn(async move {
+                    let _ = own.send_heartbeat(&client, addr, heartbeat).await;
+                }));
             }
-        });
-        Ok(Self { _task: task })
-    }
+            runtime.sleep(interval).await;
+        }
+    }))
 }

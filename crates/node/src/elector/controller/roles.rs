@@ -7,13 +7,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{anyhow, bail, ensure};
+use anyhow::{bail, ensure};
 use skua_broker::{IS_SKUA_FIELD, MasterAddresses, Role};
 use skua_protocol::body::ReplicaIdentity;
 use skua_protocol::request::{ExchangeBrokerHaInfo, ExchangeBrokerHaInfoResponse, TakeOver};
 use skua_protocol::{Command, ResponseCode};
 
-use super::controllers::{HeartbeatSender, RPC_TIMEOUT_MS, has_no_effect, refusal};
+use super::controllers::{RPC_TIMEOUT_MS, has_no_effect, refusal, start_heartbeats};
 use super::requests::{ElectionKind, ReplicaSetView};
 use super::{ElectorDependencies, ElectorState, POLL_INTERVAL_MIN, master};
 use crate::role::{ClosedLog, HandoverError};
@@ -30,7 +30,7 @@ pub(super) struct RoleDriver {
     id: Option<i64>,
     /// The newest master epoch, and when this broker learned of it.
     epoch: (i32, Instant),
-    heartbeats: Option<HeartbeatSender>,
+    heartbeats: Option<Task>,
     /// The tasks of a master. Empty in all other roles.
     master_tasks: Vec<Task>,
     /// True once this broker has handed its role over, because it stops.
@@ -104,11 +104,9 @@ impl RoleDriver {
             return proposed.map(|()| is_settled);
         }
         if self.heartbeats.is_none() && shared.parts.store.failure().is_none() {
-            let client = runtime.client();
             let (controllers, period) = (shared.controllers.clone(), shared.period());
             let heartbeat = move || shared.heartbeat(id);
-            self.heartbeats =
-                Some(HeartbeatSender::start(controllers, client, period, heartbeat).await?);
+            self.heartbeats = Some(start_heartbeats(controllers, period, heartbeat).await?);
         }
         self.follow(id, view).await
     }
@@ -262,11 +260,10 @@ impl RoleDriver {
                 return Ok(());
             }
         };
-        match self.elect_successor(&others).await {
-            Ok(_) => self.end_role(id).await,
-            Err(error) if broker.is_master() => return Err(error),
-            // The log is closed, and the election may still take effect.
-            Err(_) => self.resign(id).await,
+        if let Err(error) = self.elect_successor(id, &others).await
+            && broker.is_master()
+        {
+            return Err(error);
         }
         self.is_leaving = true;
         let began = runtime.instant();
@@ -288,13 +285,7 @@ impl RoleDriver {
         ensure!(is_member, "broker {successor} is not in the sync-state set");
         let mut others = shared.others(self.epoch.0).await?;
         others.retain(|other| other.broker_id == successor);
-        let elected = self.elect_successor(&others).await;
-        match elected {
-            Ok(_) => self.end_role(id).await,
-            Err(_) if shared.parts.broker.is_master() => {}
-            // The log is closed, and the election may still take effect.
-            Err(_) => self.resign(id).await,
-        }
+        let elected = self.elect_successor(id, &others).await;
         shared.parts.log.ask_controller.notify_one();
         elected
     }
@@ -309,18 +300,27 @@ impl RoleDriver {
             return Ok(false);
         }
         skua_coverage::warn!("this master hands its role over, because its disk is full");
-        let elected = self.elect_successor(&others).await;
-        match elected {
-            Ok(_) => self.end_role(id).await,
-            // The log is closed, and the election may still take effect.
-            Err(_) => self.resign(id).await,
+        let elected = self.elect_successor(id, &others).await;
+        if self.shared.parts.broker.is_master() {
+            self.resign(id).await;
         }
         elected.map(|_| true)
     }
 
-    async fn elect_successor(&self, others: &[ReplicaIdentity]) -> anyhow::Result<ClosedLog> {
+    /// Hands the role to one of `others`. This broker stays master only if nobody can have been elected.
+    async fn elect_successor(
+        &mut self,
+        id: i64,
+        others: &[ReplicaIdentity],
+    ) -> anyhow::Result<ClosedLog> {
         let elected = self.shared.parts.role.hand_over(|log| self.appoint(others, log)).await;
-        elected.map_err(|error| anyhow!("{error}"))
+        match elected {
+            Ok(_) => self.end_role(id).await,
+            Err(_) if self.shared.parts.broker.is_master() => {}
+            // The log is closed, and the election may still take effect.
+            Err(_) => self.resign(id).await,
+        }
+        Ok(elected?)
     }
 
     /// Tells a successor where the log of this master has ended.

@@ -10,9 +10,7 @@ use skua_broker::{
 use skua_config::{Environment, Properties, ServerRole};
 use skua_ha::{Replica, ReplicaProgress};
 use skua_protocol::body::RouteData;
-use skua_protocol::request::{
-    HandOver, HandOverResponse, RaftControl, SendMessage, TakeOver, TakeOverResponse,
-};
+use skua_protocol::request::SendMessage;
 use skua_protocol::service::{BoxFuture, ConnectionId, Peer, PeerError, Service, ServiceOutcome};
 use skua_protocol::{Millis, QueueId, ResponseCode};
 use skua_store::disk::SimDisk;
@@ -81,16 +79,8 @@ impl BrokerRuntime for Alone {
         done(Err(RpcError::NotSent(format!("nobody is at {addr}"))))
     }
 
-    fn raft_control(&self, _: RaftControl) -> BoxFuture<Result<Vec<u8>, String>> {
+    fn change_roles(&self, _: skua_broker::RoleRequest) -> BoxFuture<Result<Command, String>> {
         done(Err("no group".to_owned()))
-    }
-
-    fn hand_over(&self, _: HandOver) -> BoxFuture<Result<HandOverResponse, String>> {
-        done(Err("no slave".to_owned()))
-    }
-
-    fn take_over(&self, _: TakeOver) -> BoxFuture<Result<TakeOverResponse, String>> {
-        done(Err("no master".to_owned()))
     }
 
     fn local_text(&self, at: Millis) -> String {
@@ -182,7 +172,7 @@ fn code(answer: Result<Command, BoxFuture<Command>>) -> i32 {
 
 /// A slave that has the log before `held`.
 fn slave(test: &TestMaster, held: u64) -> Replica {
-    let replica = test.replicas.connected(([10, 0, 0, 2], 4000).into(), test.now);
+    let replica = test.replicas.connected(([10, 0, 0, 2], 4000).into());
     holds(&replica, held);
     replica
 }
@@ -248,8 +238,7 @@ fn a_given_number_of_copies_is_obeyed() {
 fn every_slave_in_sync_is_waited_for_if_that_is_asked_for() {
     let conf = "brokerRole=SYNC_MASTER\nallAckInSyncStateSet=true\nslaveTimeout=100\n";
     let mut test = TestMaster::with(conf);
-    let [one, other] =
-        [2, 3].map(|host| test.replicas.connected(([10, 0, 0, host], 4000).into(), test.now));
+    let [one, other] = [2, 3].map(|host| test.replicas.connected(([10, 0, 0, host], 4000).into()));
     [&one, &other].into_iter().for_each(|slave| holds(slave, 0));
     let Err(waiting) = send(&test) else { panic!("no copy yet") };
     holds(&one, end(&test));
@@ -271,8 +260,7 @@ fn every_slave_in_sync_is_waited_for_if_that_is_asked_for() {
     let Err(waiting) = send(&test) else { panic!("there is none") };
     test.run_after(100);
     assert_eq!(ready(waiting).code, ResponseCode::FlushSlaveTimeout as i32);
-    let [one, behind] =
-        [2, 3].map(|host| test.replicas.connected(([10, 0, 0, host], 4000).into(), test.now));
+    let [one, behind] = [2, 3].map(|host| test.replicas.connected(([10, 0, 0, host], 4000).into()));
     holds(&one, end(&test));
     holds(&behind, 0);
     let Err(waiting) = send(&test) else { panic!("no copy yet") };
@@ -347,7 +335,7 @@ fn with_sync_flush_a_send_waits_for_the_disk() {
 #[test]
 fn a_host_has_a_slave_only_while_that_copies_the_log() {
     let (replicas, host) = (Replicas::new(0), [10, 0, 0, 2].into());
-    let replica = replicas.connected(SocketAddr::new(host, 4000), Millis(0));
+    let replica = replicas.connected(SocketAddr::new(host, 4000));
     assert!(!replicas.has_slave_at(host), "it has only opened a connection");
     holds(&replica, 0);
     assert!(replicas.has_slave_at(host) && !replicas.has_slave_at([10, 0, 0, 3].into()));

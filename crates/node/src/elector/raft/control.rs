@@ -3,6 +3,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use skua_protocol::Command;
 use skua_protocol::body::{RaftMember, RaftStatus};
 use skua_protocol::request::RaftControl;
 use skua_raft::{MembershipChange, Peer, PeerId, PeerStatus, RaftNodeStatus, RaftRole};
@@ -35,12 +36,7 @@ pub struct RaftAdmin {
     /// `None` in a controller.
     role: Option<Weak<RoleChanger>>,
     handle: RaftHandle,
-    preferred: Vec<PeerId>,
     busy: tokio::sync::Mutex<()>,
-}
-
-fn name(id: PeerId) -> String {
-    id.to_string()
 }
 
 impl RaftAdmin {
@@ -48,15 +44,8 @@ impl RaftAdmin {
         runtime: Runtime,
         role: Option<&Arc<RoleChanger>>,
         handle: RaftHandle,
-        preferred: Vec<PeerId>,
     ) -> Self {
-        Self {
-            runtime,
-            role: role.map(Arc::downgrade),
-            handle,
-            preferred,
-            busy: tokio::sync::Mutex::default(),
-        }
+        Self { runtime, role: role.map(Arc::downgrade), handle, busy: Default::default() }
     }
 
     pub fn status(&self) -> RaftNodeStatus {
@@ -68,7 +57,7 @@ impl RaftAdmin {
         self.handle.append_in(epoch, append)
     }
 
-    pub(crate) async fn handle(&self, asked: RaftControl) -> Result<Vec<u8>, String> {
+    pub(crate) async fn handle(&self, asked: RaftControl) -> Result<Command, String> {
         let id = || match asked.id {
             Some(id) if (0..1000).contains(&id) => Ok(PeerId(id as u64 + 1)),
             _ => Err("the member must be one of n0 to n999".to_owned()),
@@ -86,10 +75,13 @@ impl RaftAdmin {
                     self.wait_for_vote(id()?).await?;
                 }
             }
-            "give-up" => self.handle.give_up(id()?).await?,
+            "give-up" => {
+                let voter = id()?;
+                self.handle.ask(move |group| group.give_up(voter)).await?;
+            }
             "remove" => {
                 let _busy = self.busy.lock().await;
-                self.handle.change(MembershipChange::Remove(id()?)).await?;
+                self.change(MembershipChange::Remove(id()?)).await?;
                 self.wait_member(id()?, |member| member.is_none()).await?;
             }
             other => {
@@ -98,7 +90,8 @@ impl RaftAdmin {
                 ));
             }
         }
-        serde_json::to_vec(&show(&self.status())).map_err(|error| error.to_string())
+        let body = serde_json::to_vec(&describe(&self.status())).map_err(|it| it.to_string())?;
+        Ok(Command::success().with_body(body))
     }
 
     /// Hands the leadership to another member. Requests wait until then.
@@ -108,17 +101,17 @@ impl RaftAdmin {
         let role = role.transpose()?;
         let status = self.status();
         if !role.as_ref().map_or(status.leader == Some(status.id), |own| own.broker.is_master()) {
-            let leader = status.leader.map_or("nobody".to_owned(), name);
+            let leader = status.leader.unwrap_or_default();
             return Err(format!("this member does not lead; {leader} does"));
         }
         if to == status.id {
             return Ok(());
         }
-        if !status.peers.iter().any(|peer| peer.id == to && peer.votes) {
-            return Err(format!("{} is not a voting member", name(to)));
+        if votes(&status, to) != Some(true) {
+            return Err(format!("{to} is not a voting member"));
         }
         let transfer = async {
-            self.handle.transfer(to).await?;
+            self.handle.ask(move |group| group.transfer(to)).await?;
             self.wait_transferred(to).await
         };
         let Some(role) = role else { return transfer.await };
@@ -131,47 +124,54 @@ impl RaftAdmin {
         role.hand_over(|_| appoint).await.map_err(|error| error.to_string())
     }
 
-    async fn wait_transferred(&self, to: PeerId) -> Result<(), String> {
-        let runtime = &self.runtime;
-        let began = runtime.instant();
+    async fn change(&self, change: MembershipChange) -> Result<(), String> {
+        self.handle.ask(move |group| group.propose_change(&change)).await
+    }
+
+    /// Looks at the status until `result` finds one. `None` after `limit`.
+    async fn watch<T>(
+        &self,
+        interval: Duration,
+        limit: Duration,
+        result: impl Fn(RaftNodeStatus) -> Option<T>,
+    ) -> Option<T> {
+        let began = self.runtime.instant();
         loop {
-            let status = self.status();
-            match status.role {
-                RaftRole::Leader { .. } if status.transferring.is_none() => {
-                    return Err(format!("{} did not take the leadership over", name(to)));
-                }
-                RaftRole::Follower { leader: Some(leader) } if leader == to => return Ok(()),
-                _ if runtime.elapsed(began) > LEADER_TRANSFER_TIMEOUT => {
-                    return Err(format!("{} has not become the leader in time", name(to)));
-                }
-                _ => runtime.sleep(POLL_INTERVAL).await,
+            match result(self.status()) {
+                None if self.runtime.elapsed(began) <= limit => {}
+                found => return found,
             }
+            self.runtime.sleep(interval).await;
         }
+    }
+
+    async fn wait_transferred(&self, to: PeerId) -> Result<(), String> {
+        let done = self.watch(POLL_INTERVAL, LEADER_TRANSFER_TIMEOUT, |status| match status.role {
+            RaftRole::Leader { .. } if status.transferring.is_none() => {
+                Some(Err(format!("{to} did not take the leadership over")))
+            }
+            role => (role == RaftRole::Follower { leader: Some(to) }).then_some(Ok(())),
+        });
+        done.await.ok_or_else(|| format!("{to} has not become the leader in time"))?
     }
 
     /// Adds a member without a vote. It need not run yet.
     async fn add_learner(&self, peer: Peer) -> Result<(), String> {
         let _busy = self.busy.lock().await;
         let id = peer.id;
-        let learns = self.status().peers.iter().any(|known| known.id == id && !known.votes);
-        if !learns {
-            self.handle.change(MembershipChange::AddLearner(peer)).await?;
+        if votes(&self.status(), id) != Some(false) {
+            self.change(MembershipChange::AddLearner(peer)).await?;
         }
         self.wait_member(id, |member| member.is_some()).await
     }
 
     async fn wait_for_vote(&self, id: PeerId) -> Result<(), String> {
-        let began = self.runtime.instant();
-        loop {
-            match self.status().peers.iter().find(|peer| peer.id == id) {
-                None => return Err(format!("{id} was removed meanwhile")),
-                Some(peer) if peer.votes => return Ok(()),
-                Some(_) if self.runtime.elapsed(began) > CATCH_UP_TIMEOUT => {
-                    return Err(format!("{id} has not caught up yet. It votes as soon as it has"));
-                }
-                Some(_) => self.runtime.sleep(LEARNER_CHECK_INTERVAL).await,
-            }
-        }
+        let result = |status| match votes(&status, id) {
+            None => Some(Err(format!("{id} was removed meanwhile"))),
+            Some(votes) => votes.then_some(Ok(())),
+        };
+        let done = self.watch(LEARNER_CHECK_INTERVAL, CATCH_UP_TIMEOUT, result).await;
+        done.ok_or_else(|| format!("{id} has not caught up yet. It votes as soon as it has"))?
     }
 
     /// Gives the vote to each new member that has caught up, while this member leads. A member that
@@ -186,35 +186,22 @@ impl RaftAdmin {
             for id in Vec::from_iter(learners.filter(is_heard).map(|peer| peer.id)) {
                 let _busy = self.busy.lock().await;
                 // The group refuses this while the member lags.
-                if self.handle.change(MembershipChange::Promote(id)).await.is_ok() {
+                if self.change(MembershipChange::Promote(id)).await.is_ok() {
                     let _ = self.wait_member(id, |member| member != Some(false)).await;
                 }
             }
         }
     }
 
-    /// Waits until `wanted` returns true. It gets true for a voter, false for a learner, and `None`
-    /// if there is no such member.
+    /// Waits until `wanted` accepts the result of [`votes`].
     async fn wait_member(
         &self,
         id: PeerId,
-        wanted: impl Fn(Option<bool>) -> bool,
+        wanted: fn(Option<bool>) -> bool,
     ) -> Result<(), String> {
-        let runtime = &self.runtime;
-        let began = runtime.instant();
-        loop {
-            let status = self.status();
-            let member = status.peers.iter().find(|peer| peer.id == id).map(|peer| peer.votes);
-            if wanted(member) {
-                return Ok(());
-            }
-            if runtime.elapsed(began) > LEADER_TRANSFER_TIMEOUT {
-                return Err(
-                    "the change was proposed, but a majority has not confirmed it yet".to_owned()
-                );
-            }
-            runtime.sleep(POLL_INTERVAL).await;
-        }
+        let result = |status| wanted(votes(&status, id)).then_some(());
+        let done = self.watch(POLL_INTERVAL, LEADER_TRANSFER_TIMEOUT, result).await;
+        Ok(done.ok_or("the change was proposed, but a majority has not confirmed it yet")?)
     }
 
     /// The member that could take the leadership over now.
@@ -233,13 +220,13 @@ impl RaftAdmin {
                 match self.transfer(to).await {
                     Ok(()) => {
                         skua_coverage::warn!(
-                            to = name(to),
+                            %to,
                             "this member has no disk space, so another one leads now"
                         );
                     }
                     Err(cause) => {
                         skua_coverage::warn!(
-                            to = name(to),
+                            %to,
                             cause,
                             "this member has no disk space, but no other member could take the leadership"
                         );
@@ -262,9 +249,9 @@ impl RaftAdmin {
     }
 
     /// Hands the leadership to a preferred member whenever it can lead.
-    pub(crate) async fn move_to_preferred(self: Arc<Self>) {
+    pub(crate) async fn move_to_preferred(self: Arc<Self>, preferred: Vec<PeerId>) {
         let runtime = &self.runtime;
-        if self.preferred.is_empty() {
+        if preferred.is_empty() {
             return;
         }
         loop {
@@ -273,7 +260,7 @@ impl RaftAdmin {
             if !matches!(status.role, RaftRole::Leader { .. }) {
                 continue;
             }
-            let better = self.preferred.iter().take_while(|id| **id != status.id);
+            let better = preferred.iter().take_while(|id| **id != status.id);
             let can = |id: &&PeerId| {
                 let is_it = |peer: &PeerStatus| peer.id == **id && can_lead(peer);
                 status.peers.iter().any(|peer| is_it(peer) && !peer.lacks_space && !peer.is_leaving)
@@ -282,13 +269,18 @@ impl RaftAdmin {
                 && let Err(cause) = self.transfer(*to).await
             {
                 skua_coverage::info!(
-                    to = name(*to),
+                    %to,
                     cause,
                     "the preferred member could not take the leadership"
                 );
             }
         }
     }
+}
+
+/// True for a voter, false for a learner, and `None` if there is no such member.
+fn votes(status: &RaftNodeStatus, id: PeerId) -> Option<bool> {
+    status.peers.iter().find(|peer| peer.id == id).map(|peer| peer.votes)
 }
 
 /// True if the member could lead now: it votes, was heard lately and hardly lags.
@@ -302,10 +294,10 @@ pub(super) fn origin_text(origin: u64) -> String {
     format!("{origin:016x}")
 }
 
-fn show(status: &RaftNodeStatus) -> RaftStatus {
+pub(crate) fn describe(status: &RaftNodeStatus) -> RaftStatus {
     let voters = status.peers.iter().filter(|peer| peer.votes).count();
     let members = status.peers.iter().map(|peer| RaftMember {
-        id: name(peer.id),
+        id: peer.id.to_string(),
         address: peer.address.clone(),
         votes: peer.votes,
         is_leader: status.leader == Some(peer.id),
@@ -325,7 +317,7 @@ fn show(status: &RaftNodeStatus) -> RaftStatus {
     RaftStatus {
         group: status.group.clone(),
         origin: Some(origin_text(status.origin)),
-        id: name(status.id),
+        id: status.id.to_string(),
         role: match status.role {
             RaftRole::Leader { .. } => "leader",
             RaftRole::Follower { .. } => "follower",
@@ -333,7 +325,7 @@ fn show(status: &RaftNodeStatus) -> RaftStatus {
         }
         .to_owned(),
         term: status.term,
-        leader: status.leader.map(name),
+        leader: status.leader.map(|id| id.to_string()),
         first_entry: status.first,
         last_entry: status.last,
         committed_entry: status.committed,
@@ -341,7 +333,7 @@ fn show(status: &RaftNodeStatus) -> RaftStatus {
         begun: status.begun,
         suspect: status.suspect,
         waits_for_space: status.stalled,
-        removed_says: status.removed_by.map(name),
+        removed_says: status.removed_by.map(|id| id.to_string()),
         warning: peers::too_few(voters).map(str::to_owned),
         members: members.collect(),
     }

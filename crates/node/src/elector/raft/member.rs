@@ -14,15 +14,15 @@ use futures_util::task::AtomicWaker;
 use skua_protocol::blocking::block_in_place;
 use skua_protocol::sync::lock;
 use skua_raft::{
-    ChangeError, ColdReader, GroupError, LogRead, MembershipChange, PeerId, RaftEffect, RaftNode,
-    RaftNodeStatus, RaftRole, is_append_or_heartbeat,
+    ChangeError, ColdReader, GroupError, LogRead, RaftEffect, RaftNode, RaftNodeStatus, RaftRole,
+    is_append_or_heartbeat,
 };
 use skua_store::{Epoch, StoreControl, WorkerStep};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::{oneshot, watch};
 
 use super::combiner::CombiningLock;
-use super::net::{PeerEvent, PeerNetwork, RaftInbox};
+use super::net::{PeerEvent, PeerNetwork};
 use crate::runtime::{Instant, Runtime, Thread};
 
 /// The most frames that wait. Further frames are dropped.
@@ -30,13 +30,13 @@ const QUEUED_FRAMES_MAX: usize = 8192;
 /// The number of ticks between two updates of the status.
 const STATUS_INTERVAL_TICKS: u64 = 4;
 
+type RaftCall = Box<dyn FnOnce(&mut RaftNode) -> Result<(), ChangeError> + Send>;
+
 /// Few events wait at a time, because the group limits its syncs and reads, and operators take turns.
 enum RaftEvent {
     Synced(u64),
     Read(u64),
-    Transfer(PeerId, oneshot::Sender<Result<(), ChangeError>>),
-    Change(MembershipChange, oneshot::Sender<Result<(), ChangeError>>),
-    GiveUp(PeerId, oneshot::Sender<Result<(), ChangeError>>),
+    Call(RaftCall, oneshot::Sender<Result<(), ChangeError>>),
     EndDoubt,
     Leave,
     Stop,
@@ -64,7 +64,6 @@ struct SharedRaftState {
     is_dispatch_due: AtomicBool,
     /// The term after the last turn.
     term: AtomicU64,
-    status: Mutex<RaftNodeStatus>,
 }
 
 /// A handle through which other tasks use the member.
@@ -113,7 +112,7 @@ impl RaftHandle {
 
     /// The member's status, which may be some milliseconds old.
     pub(crate) fn status(&self) -> RaftNodeStatus {
-        lock(&self.0.status).clone()
+        self.0.net.status()
     }
 
     /// See [`RaftNode::set_may_lack_entries`].
@@ -126,25 +125,13 @@ impl RaftHandle {
         let _ = self.0.events.send(RaftEvent::Leave);
     }
 
-    pub(crate) async fn transfer(&self, to: PeerId) -> Result<(), String> {
-        self.ask(|done| RaftEvent::Transfer(to, done)).await
-    }
-
-    pub(crate) async fn change(&self, change: MembershipChange) -> Result<(), String> {
-        self.ask(|done| RaftEvent::Change(change, done)).await
-    }
-
-    /// See [`RaftNode::give_up`].
-    pub(crate) async fn give_up(&self, voter: PeerId) -> Result<(), String> {
-        self.ask(|done| RaftEvent::GiveUp(voter, done)).await
-    }
-
-    async fn ask(
+    /// Runs `call` on the member's thread. The status shows its effect when this returns.
+    pub(crate) async fn ask(
         &self,
-        event: impl FnOnce(oneshot::Sender<Result<(), ChangeError>>) -> RaftEvent,
+        call: impl FnOnce(&mut RaftNode) -> Result<(), ChangeError> + Send + 'static,
     ) -> Result<(), String> {
         let (done, answer) = oneshot::channel();
-        self.0.events.send(event(done)).map_err(|_| "the group's thread has ended")?;
+        let _ = self.0.events.send(RaftEvent::Call(Box::new(call), done));
         let answer = answer.await.map_err(|_| "the group's thread has ended")?;
         answer.map_err(|error| error.to_string())
     }
@@ -152,10 +139,10 @@ impl RaftHandle {
     pub(crate) fn stop(&self) {
         let _ = self.0.events.send(RaftEvent::Stop);
     }
-}
 
-impl RaftInbox for RaftHandle {
-    fn hear(&self, heard: PeerEvent) {
+    /// Processes an event from a peer. If that commits entries, they must be dispatched soon, but after the
+    /// answers that wait for them.
+    pub(super) fn hear(&self, heard: PeerEvent) {
         let is_quick = match &heard {
             PeerEvent::Frame(incoming) => {
                 is_append_or_heartbeat(&incoming.frame, self.0.term.load(Ordering::Relaxed))
@@ -176,13 +163,14 @@ impl RaftInbox for RaftHandle {
         }
     }
 
-    fn dispatch(&self) {
+    /// Dispatches the entries that were committed since the last call.
+    pub(super) fn dispatch(&self) {
         if self.is_dispatch_due() && self.0.is_dispatch_due.swap(false, Ordering::SeqCst) {
             self.0.store.dispatch_inline();
         }
     }
 
-    fn is_dispatch_due(&self) -> bool {
+    pub(super) fn is_dispatch_due(&self) -> bool {
         self.0.is_dispatch_due.load(Ordering::SeqCst)
     }
 }
@@ -211,7 +199,7 @@ impl RaftDriver {
         runtime.spawn_thread("raft-sync", syncing)?;
         let (reads, wanted) = unbounded_channel();
         runtime.spawn_thread("raft-read", read_all(group.reader(), wanted, sender.clone()))?;
-        let status = Mutex::new(net.connect_members(group.status()));
+        net.publish(group.status());
         let inner = SharedRaftState {
             runtime: runtime.clone(),
             store,
@@ -222,7 +210,6 @@ impl RaftDriver {
             has_grown: AtomicBool::default(),
             is_dispatch_due: AtomicBool::default(),
             term: AtomicU64::new(group.term()),
-            status,
             core: CombiningLock::new(RaftCore { group, syncs, reads, roles, is_closed: false }),
         };
         let (handle, next_tick) = (RaftHandle(Arc::new(inner)), runtime.instant() + tick);
@@ -263,7 +250,7 @@ impl RaftDriver {
                 inner.or_exit(core, |core| core.group.tick());
                 inner.apply(core);
                 if self.ticks % STATUS_INTERVAL_TICKS == 1 {
-                    inner.poll_state(core);
+                    inner.net.publish(core.group.status());
                 }
             }
         });
@@ -326,17 +313,10 @@ impl SharedRaftState {
         match event {
             RaftEvent::Synced(number) => core.group.synced(number)?,
             RaftEvent::Read(number) => core.group.read_done(number)?,
-            RaftEvent::Transfer(to, done) => {
-                let given = core.group.transfer(to);
-                // The caller looks at the status next, so it must be up to date.
-                self.poll_state(core);
-                let _ = done.send(given);
-            }
-            RaftEvent::Change(change, done) => {
-                let _ = done.send(core.group.propose_change(&change));
-            }
-            RaftEvent::GiveUp(voter, done) => {
-                let _ = done.send(core.group.give_up(voter));
+            RaftEvent::Call(call, done) => {
+                let result = call(&mut core.group);
+                self.net.publish(core.group.status());
+                let _ = done.send(result);
             }
             RaftEvent::EndDoubt => core.group.set_may_lack_entries(false),
             RaftEvent::Leave => core.group.leave(),
@@ -359,18 +339,13 @@ impl SharedRaftState {
                     let _ = core.reads.send((number, read));
                 }
                 RaftEffect::Role(role) => {
-                    self.poll_state(core);
+                    self.net.publish(core.group.status());
                     core.roles.send_replace(role);
                 }
                 RaftEffect::Committed(_) => self.is_dispatch_due.store(true, Ordering::SeqCst),
             }
         }
         self.term.store(core.group.term(), Ordering::Relaxed);
-    }
-
-    fn poll_state(&self, core: &RaftCore) {
-        let status = self.net.connect_members(core.group.status());
-        *lock(&self.status) = status;
     }
 }
 

@@ -20,7 +20,6 @@ use std::time::Duration;
 use anyhow::Context;
 use skua_config::Settings;
 use skua_raft::{RaftNode, RaftOptions, RaftRole};
-use skua_remoting::ServerCheck;
 use skua_store::{StoreControl, StoreOptions};
 use tokio::sync::{Notify, watch};
 
@@ -28,11 +27,12 @@ use crate::peer_auth::PeerAuth;
 use crate::role::RoleChanger;
 use crate::runtime::{AcceptedConnection, Runtime, Task, Thread};
 pub use control::RaftAdmin;
+pub(crate) use control::describe;
 pub use diverged::RestartRequired;
 pub(crate) use diverged::replace_if_broken;
 use member::{RaftDriver, RaftHandle};
 pub(crate) use net::PeerNetwork;
-use same_group::RaftGroupCheck;
+pub(crate) use same_group::leader_check;
 
 /// Sets the options that a member's store needs.
 pub(crate) fn prepare_store(
@@ -44,30 +44,6 @@ pub(crate) fn prepare_store(
     options.confirmed = Some(hint.confirmed);
     options.void_from = hint.void_from;
     Ok(())
-}
-
-/// The connections of a member, before it has any. `address` is its address for clients.
-pub(crate) fn network(
-    runtime: &Runtime,
-    options: &RaftOptions,
-    address: String,
-    auth: &PeerAuth,
-) -> Arc<PeerNetwork> {
-    let configured = options.peers.iter().map(|peer| (peer.id, peer.address.clone())).collect();
-    let (runtime, auth) = (runtime.clone(), auth.clone());
-    PeerNetwork::new(runtime, options.id, address, configured, auth, options.group_hash())
-}
-
-/// The check for connections to the leader's port for clients. `None` with access control but
-/// without an account for brokers, because the leader would refuse the question.
-pub(crate) fn leader_check(
-    runtime: &Runtime,
-    net: &Arc<PeerNetwork>,
-    auth: &PeerAuth,
-) -> Option<Arc<dyn ServerCheck>> {
-    let (net, account, runtime) = (net.clone(), auth.account.clone(), runtime.clone());
-    let check = RaftGroupCheck { net, account, runtime, has_failed: <_>::default() };
-    auth.may_ask().then(|| Arc::new(check) as _)
 }
 
 /// Opens the group's files and connects to the members.
@@ -129,23 +105,18 @@ impl RaftElector {
         role.broker.forward_to_master();
         let mut tasks = vec![runtime.spawn(net.clone().listen(listener, handle.clone()))];
         tasks.extend(roles::follow_group(runtime, id, role, &net, handle.clone(), changes));
-        let control =
-            Arc::new(RaftAdmin::new(runtime.clone(), Some(role), handle.clone(), preferred));
-        tasks.push(runtime.spawn(control.clone().move_to_preferred()));
-        tasks.push(runtime.spawn(control.clone().hand_over_without_space()));
-        tasks.push(runtime.spawn(control.clone().promote_learners()));
-        let restart = Arc::<Notify>::default();
+        let mut own = Self::run(runtime, member, net, Some(role), tasks)?;
         let replacing = diverged::replace_store(
             runtime.clone(),
-            handle.clone(),
+            handle,
             store.shared(),
             settings,
             syncs,
-            restart.clone(),
+            own.restart.clone(),
         );
-        tasks.push(runtime.spawn(replacing));
-        let (runtime, thread) = (runtime.clone(), member.start()?);
-        Ok(Self { runtime, net, handle, control, restart, tasks, thread })
+        own.tasks.push(runtime.spawn(own.control().move_to_preferred(preferred)));
+        own.tasks.push(runtime.spawn(replacing));
+        Ok(own)
     }
 
     /// Starts a controller's part in its group. The controller's port must pass the connections of
@@ -157,14 +128,23 @@ impl RaftElector {
         settings: &Settings,
         auth: &PeerAuth,
     ) -> anyhow::Result<Self> {
-        let net = network(runtime, &options, String::new(), auth);
+        let net = PeerNetwork::new(runtime, &options, String::new(), auth);
         let (member, _) = open_member(runtime, options, store, settings, &net, false).await?;
+        Self::run(runtime, member, net, None, Vec::new())
+    }
+
+    /// Starts the thread and the tasks that every member has.
+    fn run(
+        runtime: &Runtime,
+        member: RaftDriver,
+        net: Arc<PeerNetwork>,
+        role: Option<&Arc<RoleChanger>>,
+        mut tasks: Vec<Task>,
+    ) -> anyhow::Result<Self> {
         let handle = member.handle();
-        let control = Arc::new(RaftAdmin::new(runtime.clone(), None, handle.clone(), Vec::new()));
-        let tasks = vec![
-            runtime.spawn(control.clone().hand_over_without_space()),
-            runtime.spawn(control.clone().promote_learners()),
-        ];
+        let control = Arc::new(RaftAdmin::new(runtime.clone(), role, handle.clone()));
+        tasks.push(runtime.spawn(control.clone().hand_over_without_space()));
+        tasks.push(runtime.spawn(control.clone().promote_learners()));
         let (runtime, thread) = (runtime.clone(), member.start()?);
         Ok(Self { runtime, net, handle, control, restart: Arc::default(), tasks, thread })
     }

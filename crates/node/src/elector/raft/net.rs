@@ -31,12 +31,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use skua_protocol::sync::lock;
-use skua_raft::{FRAME_HEADER_LEN, PeerId, RaftNodeStatus, SenderKind, frame_len};
+use skua_raft::{FRAME_HEADER_LEN, PeerId, RaftNodeStatus, RaftOptions, SenderKind, frame_len};
 use skua_remoting::canonical;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, BufReader};
 
 use super::auth::{self, HandshakeAcceptor};
 use super::keepalive::{ACK_TIMEOUT, AckReader, PING_MAGIC};
+use super::member::RaftHandle;
 use super::peer_queue::{PeerQueue, send_all};
 use crate::peer_auth::PeerAuth;
 use crate::peer_connections::{PeerConnections, PeerPermit};
@@ -49,16 +50,6 @@ const FRAME_LEN_MAX: usize = 64 << 20;
 /// The most brokers that may be connected here.
 const INBOUND_PEERS_MAX: usize = 32;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The member, as its connections see it.
-pub(crate) trait RaftInbox: Clone + Send + Sync + 'static {
-    /// Processes an event from a peer. If that commits entries, they must be dispatched soon
-    /// ([`dispatch`](Self::dispatch)), but after the answers that wait for them.
-    fn hear(&self, heard: PeerEvent);
-    fn is_dispatch_due(&self) -> bool;
-    /// Dispatches the entries that were committed since the last call.
-    fn dispatch(&self);
-}
 
 /// An event on a peer's connection.
 pub(crate) enum PeerEvent {
@@ -107,8 +98,8 @@ pub(crate) struct PeerNetwork {
     auth: PeerAuth,
     runtime: Runtime,
     peers: Mutex<BTreeMap<PeerId, OutboundConnection>>,
-    /// The members, as the group said last, and the addresses that are used for them.
-    members: Mutex<BTreeMap<PeerId, String>>,
+    /// The member's last status, with the addresses that are used.
+    status: Mutex<RaftNodeStatus>,
     /// The brokers that are connected here. They may be unknown as members.
     guests: Mutex<BTreeMap<PeerId, Arc<InboundConnection>>>,
     /// The addresses for clients that leaders have named.
@@ -117,33 +108,28 @@ pub(crate) struct PeerNetwork {
     permits: Arc<PeerConnections>,
     /// The hash of the group's name.
     group: u64,
-    /// The origin, as the group said last. It changes when a new member joins its group.
-    origin: Mutex<u64>,
 }
 
 impl PeerNetwork {
     pub(crate) fn new(
-        runtime: Runtime,
-        id: PeerId,
+        runtime: &Runtime,
+        options: &RaftOptions,
         client_address: String,
-        configured: BTreeMap<PeerId, String>,
-        auth: PeerAuth,
-        group: u64,
+        auth: &PeerAuth,
     ) -> Arc<Self> {
         Arc::new(Self {
-            id,
+            id: options.id,
             client_address,
-            configured,
-            auth,
-            runtime,
+            configured: options.peers.iter().map(|peer| (peer.id, peer.address.clone())).collect(),
+            auth: auth.clone(),
+            runtime: runtime.clone(),
             peers: Mutex::default(),
-            members: Mutex::default(),
+            status: Mutex::default(),
             guests: Mutex::default(),
             clients: Mutex::default(),
             held: Arc::default(),
             permits: Arc::default(),
-            origin: Mutex::default(),
-            group,
+            group: options.group_hash(),
         })
     }
 
@@ -152,16 +138,20 @@ impl PeerNetwork {
     }
 
     pub(crate) fn origin(&self) -> String {
-        super::control::origin_text(*lock(&self.origin))
+        super::control::origin_text(lock(&self.status).origin)
+    }
+
+    pub(crate) fn status(&self) -> RaftNodeStatus {
+        lock(&self.status).clone()
     }
 
     fn own_address(&self) -> &str {
         self.configured.get(&self.id).map_or("", String::as_str)
     }
 
-    /// Connects to the members in `status`, and returns it with the addresses that are used.
+    /// Connects to the members in `status`, and keeps it with the addresses that are used.
     /// Connections to other brokers end, unless those brokers are connected here.
-    pub(crate) fn connect_members(self: &Arc<Self>, mut status: RaftNodeStatus) -> RaftNodeStatus {
+    pub(crate) fn publish(self: &Arc<Self>, mut status: RaftNodeStatus) {
         let guests = lock(&self.guests);
         for peer in &mut status.peers {
             let configured = self.configured.get(&peer.id).map(String::as_str);
@@ -169,15 +159,13 @@ impl PeerNetwork {
             peer.address = choose_address(&peer.address, configured, announced).to_owned();
         }
         drop(guests);
-        *lock(&self.origin) = status.origin;
-        *lock(&self.members) =
-            status.peers.iter().map(|peer| (peer.id, peer.address.clone())).collect();
+        *lock(&self.status) = status;
         self.connect_all();
-        status
     }
 
     fn connect_all(self: &Arc<Self>) {
-        let mut wanted = lock(&self.members).clone();
+        let mut wanted: BTreeMap<_, _> =
+            lock(&self.status).peers.iter().map(|peer| (peer.id, peer.address.clone())).collect();
         for (id, guest) in &*lock(&self.guests) {
             wanted.entry(*id).or_insert_with(|| guest.address.clone());
         }
@@ -226,11 +214,7 @@ impl PeerNetwork {
     }
 
     /// Accepts connections until the task ends. `member` gets the events.
-    pub(crate) async fn listen(
-        self: Arc<Self>,
-        listener: Box<dyn Listener>,
-        member: impl RaftInbox,
-    ) {
+    pub(crate) async fn listen(self: Arc<Self>, listener: Box<dyn Listener>, member: RaftHandle) {
         let runtime = &self.runtime;
         let mut connections = Vec::new();
         loop {
@@ -258,11 +242,11 @@ impl PeerNetwork {
     }
 
     /// The task of a new connection; `None` if the connection is refused.
-    pub(crate) fn serve<I: RaftInbox>(
+    pub(crate) fn serve(
         self: Arc<Self>,
         AcceptedConnection { remote, stream, .. }: AcceptedConnection,
-        member: I,
-    ) -> Option<impl Future<Output = ()> + use<I>> {
+        member: RaftHandle,
+    ) -> Option<impl Future<Output = ()> + use<>> {
         let (permit, addr) = (self.enter(remote)?, canonical(remote));
         Some(async move {
             let received = async {
@@ -276,8 +260,8 @@ impl PeerNetwork {
 
     /// Whether a member's address names this one. Names of hosts are not looked up.
     fn is_member_at(&self, ip: IpAddr) -> bool {
-        let members = lock(&self.members);
-        let mut addresses = members.values().filter_map(|addr| addr.parse::<SocketAddr>().ok());
+        let members = &lock(&self.status).peers;
+        let mut addresses = members.iter().filter_map(|peer| peer.address.parse().ok());
         addresses.any(|addr| canonical(addr).ip() == ip)
     }
 
@@ -330,7 +314,7 @@ impl PeerNetwork {
         self: &Arc<Self>,
         stream: impl AsyncRead + AsyncWrite + Unpin,
         host: IpAddr,
-        member: &impl RaftInbox,
+        member: &RaftHandle,
         permit: &PeerPermit,
     ) -> io::Result<()> {
         let runtime = &self.runtime;
@@ -381,7 +365,7 @@ impl PeerNetwork {
         &self,
         mut stream: impl AsyncRead + Unpin,
         connection: &Arc<InboundConnection>,
-        member: &impl RaftInbox,
+        member: &RaftHandle,
     ) -> io::Result<()> {
         let runtime = &self.runtime;
         let mut head = [0; FRAME_HEADER_LEN];

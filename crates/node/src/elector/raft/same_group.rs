@@ -2,47 +2,34 @@
 //! address can be a name that leads to a broker of another installation for a while. So the follower
 //! asks for the group's origin first, on each new connection.
 
-use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use skua_acl::Credentials;
 use skua_broker::GROUP_ORIGIN_FIELD;
 use skua_protocol::{Command, ResponseCode};
 use skua_remoting::ServerCheck;
 
 use super::net::PeerNetwork;
-use crate::replica_set::signed_check_request;
+use crate::peer_auth::PeerAuth;
+use crate::replica_set::origin_check;
 use crate::runtime::Runtime;
 
-pub(super) struct RaftGroupCheck {
-    pub net: std::sync::Arc<PeerNetwork>,
-    /// The account of brokers.
-    pub account: Option<Credentials>,
-    pub runtime: Runtime,
-    /// The last check has failed, so the log has the cause already.
-    pub has_failed: AtomicBool,
-}
-
-impl std::fmt::Debug for RaftGroupCheck {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("SameGroup")
-    }
-}
-
-impl ServerCheck for RaftGroupCheck {
-    fn request(&self, to: SocketAddr) -> Command {
-        signed_check_request(&self.runtime, self.account.as_ref(), to)
-    }
-
-    fn judge(&self, answer: &Command) -> Result<(), String> {
-        let verdict = judge(&self.net.origin(), answer);
-        if !self.has_failed.swap(verdict.is_err(), Ordering::Relaxed)
+/// The check for connections to the leader's port for clients.
+pub(crate) fn leader_check(
+    runtime: &Runtime,
+    net: &Arc<PeerNetwork>,
+    auth: &PeerAuth,
+) -> Option<Arc<dyn ServerCheck>> {
+    let (net, has_warned) = (net.clone(), AtomicBool::new(false));
+    origin_check(runtime, auth, move |answer| {
+        let verdict = judge(&net.origin(), answer);
+        if !has_warned.swap(verdict.is_err(), Ordering::Relaxed)
             && let Err(cause) = &verdict
         {
             skua_coverage::warn!(cause, "no request is forwarded to the leader's address");
         }
         verdict
-    }
+    })
 }
 
 fn judge(own: &str, answer: &Command) -> Result<(), String> {

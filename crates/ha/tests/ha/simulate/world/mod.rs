@@ -267,7 +267,7 @@ impl World {
             };
             let trusted = self.replicas.trusted(([10, 0, 0, 2]).into());
             let link = MasterLink::new(rules, trusted, self.now);
-            MasterEnd::Skua(Box::new(link), self.replicas.connected(addr, self.now))
+            MasterEnd::Skua(Box::new(link), self.replicas.connected(addr))
         };
         let slave = if self.kind.java_slave {
             SlaveEnd::Java(JavaSlave::default())
@@ -486,7 +486,7 @@ impl World {
     }
 
     pub(crate) fn check(&self) {
-        let held = self.replicas.held_by(1);
+        let held = self.replicas.held(RequiredSlaveAcks::AtLeast(1));
         let may_count =
             if self.sync_flush && !self.kind.java_slave { self.flushed } else { self.slave.end() };
         let connected = self.connection.is_some();
