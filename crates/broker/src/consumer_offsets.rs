@@ -235,56 +235,42 @@ impl ConsumerOffsets {
     }
 
     /// The file's content, without pops whose check points end after `confirmed`.
-    fn encode_sure(&self, confirmed: PhysicalOffset) -> Vec<u8> {
-        json::to_vec(&self.file(confirmed))
-    }
-
     fn file(&self, confirmed: PhysicalOffset) -> File {
         let mut file = File { data_version: self.version(), ..File::default() };
         let light = self.light.load(Ordering::Relaxed);
-        for shard in &self.shards {
-            for (topic, groups) in lock(shard).iter() {
-                for (group, progress) in groups {
-                    let of =
-                        |mark: &dyn Fn(&QueueOffsetEntry) -> Option<i64>| -> BTreeMap<i32, i64> {
-                            let marked = |marks: &QueueOffsetEntry| {
-                                mark(marks).map(|offset| (marks.queue, offset))
-                            };
-                            progress.queues.iter().filter_map(marked).collect()
-                        };
-                    let committed = of(&|marks| progress.sure(marks, confirmed));
-                    let pulled = of(&|marks| marks.pulled);
-                    let key = format!("{topic}{TOPIC_GROUP_SEPARATOR}{group}");
-                    if !pulled.is_empty() {
-                        file.pull_offset_table.insert(key.clone(), pulled);
-                    }
-                    if light && is_lmq(group) {
-                        if let Some(offset) = committed.get(&0) {
-                            file.lmq_offset_table.insert(key, *offset);
-                        }
-                    } else if !committed.is_empty() {
-                        file.offset_table.insert(key, committed);
-                        let topics = file.group_topic_map.entry(group.to_string()).or_default();
-                        topics.insert(topic.to_string());
-                    }
-                }
+        self.for_each(|topic, group, progress| {
+            let of = |mark: &dyn Fn(&QueueOffsetEntry) -> Option<i64>| -> BTreeMap<i32, i64> {
+                let marked =
+                    |marks: &QueueOffsetEntry| mark(marks).map(|offset| (marks.queue, offset));
+                progress.queues.iter().filter_map(marked).collect()
+            };
+            let committed = of(&|marks| progress.sure(marks, confirmed));
+            let pulled = of(&|marks| marks.pulled);
+            let key = format!("{topic}{TOPIC_GROUP_SEPARATOR}{group}");
+            if !pulled.is_empty() {
+                file.pull_offset_table.insert(key.clone(), pulled);
             }
-        }
+            if light && is_lmq(group) {
+                if let Some(offset) = committed.get(&0) {
+                    file.lmq_offset_table.insert(key, *offset);
+                }
+            } else if !committed.is_empty() {
+                file.offset_table.insert(key, committed);
+                let topics = file.group_topic_map.entry(group.to_string()).or_default();
+                topics.insert(topic.to_string());
+            }
+        });
         file
     }
 
     /// The file's content, if an offset was committed since the last call. Pops are left out if
     /// their check points end after `confirmed`.
     pub(crate) fn encode_if_changed(&self, confirmed: PhysicalOffset) -> Option<Vec<u8>> {
-        self.changed.swap(false, Ordering::AcqRel).then(|| self.encode_sure(confirmed))
+        self.changed.swap(false, Ordering::AcqRel).then(|| json::to_vec(&self.file(confirmed)))
     }
 
-    /// Notes that the offsets must be written again, because writing failed.
-    pub(crate) fn mark_changed(&self) {
-        self.note_change();
-    }
-
-    fn note_change(&self) {
+    /// Notes that the file must be written.
+    pub(crate) fn note_change(&self) {
         self.changed.store(true, Ordering::Release);
     }
 
@@ -324,6 +310,15 @@ impl ConsumerOffsets {
         let result = f(progress);
         self.room.count((topic, group), before, progress);
         result
+    }
+
+    /// Calls `visit` with the topic, the group and their offsets, while their shard is locked.
+    fn for_each(&self, mut visit: impl FnMut(&str, &str, &mut GroupOffsets)) {
+        for shard in &self.shards {
+            for (topic, groups) in lock(shard).iter_mut() {
+                groups.iter_mut().for_each(|(group, progress)| visit(topic, group, progress));
+            }
+        }
     }
 
     /// Commits an offset. It may be smaller than the one before.
@@ -409,18 +404,6 @@ impl ConsumerOffsets {
         pulled.or_else(|| self.committed(key))
     }
 
-    /// This broker becomes master, and inherits the offsets. Pulls from its time as a slave say nothing
-    /// about the master's messages.
-    pub(crate) fn inherit(&self) {
-        for shard in &self.shards {
-            for progress in lock(shard).values_mut().flat_map(|groups| groups.values_mut()) {
-                for marks in &mut progress.queues {
-                    (marks.pulled, marks.inherited) = (None, true);
-                }
-            }
-        }
-    }
-
     /// Notes the first offset of the next pull, if there is an entry for the queue
     /// ([`make_room`](Self::make_room)).
     pub(crate) fn note_pull(
@@ -439,11 +422,16 @@ impl ConsumerOffsets {
 
     /// Makes the group's next pull of the queue go back to `offset`.
     pub(crate) fn reset(&self, key: GroupQueue<&str>, offset: i64) {
+        self.set(key, offset, true);
+    }
+
+    /// Sets an offset for an operator.
+    fn set(&self, key: GroupQueue<&str>, offset: i64, is_reset: bool) {
         let GroupQueue { topic, group, queue } = key;
         let journals = self.journal.is_kept();
         let is_new = self.with_mut(group, topic, |progress| {
             let marks = progress.marks_mut(queue);
-            marks.reset = Some(offset);
+            marks.reset = is_reset.then_some(offset).or(marks.reset);
             marks.commit(offset, journals);
             journals && marks.is_for_log()
         });
@@ -475,22 +463,9 @@ impl ConsumerOffsets {
 
     /// Copies the committed offsets of group `from` in `topic` to group `to`.
     pub(crate) fn clone_group(&self, from: &str, to: &str, topic: &str) {
-        let offsets = self.committed_queues(from, topic);
-        if offsets.is_empty() {
-            return;
+        for (queue, offset) in self.committed_queues(from, topic) {
+            self.set(GroupQueue { topic, group: to, queue }, offset, false);
         }
-        for (queue, offset) in offsets {
-            let journals = self.journal.is_kept();
-            let is_new = self.with_mut(to, topic, |progress| {
-                let marks = progress.marks_mut(queue);
-                marks.commit(offset, journals);
-                journals && marks.is_for_log()
-            });
-            if is_new {
-                self.journal.push(GroupQueue { topic, group: to, queue });
-            }
-        }
-        self.note_change();
     }
 
     /// Deletes the offsets of a topic.

@@ -194,10 +194,6 @@ impl DeletedTopics {
 }
 
 impl ReplicatedTable for DeletedTopics {
-    fn begin_journal(&self) {
-        lock(&self.journal).begin();
-    }
-
     fn entry_names(&self) -> Vec<String> {
         lock(&self.deletions).keys().cloned().collect()
     }
@@ -259,7 +255,7 @@ mod tests {
 
     #[test]
     fn a_deletion_in_the_first_record_of_the_log_is_not_forgotten() {
-        let files = Arc::new(crate::files::tests::MemoryFiles::default());
+        let files = crate::files::tests::memory_files();
         let table =
             DeletedTopics::open(ConfigFile::new(files, DELETED_TOPICS_FILE), PhysicalOffset(0));
         let table = table.expect("there is no file");

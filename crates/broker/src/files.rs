@@ -1,35 +1,22 @@
 //! The JSON files in the store's `config/` folder.
 
-use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use skua_protocol::json::JsonError;
 use skua_protocol::sync::lock;
-
-/// The folder of configuration files. A write replaces the whole file.
-pub(crate) trait ConfigStorage: Send + Sync + 'static {
-    /// The file's content; `None` if there is no file.
-    fn read(&self, name: &str) -> io::Result<Option<Vec<u8>>>;
-    /// The content before the last write.
-    fn read_backup(&self, name: &str) -> io::Result<Option<Vec<u8>>>;
-    fn write(&self, name: &str, content: &[u8]) -> io::Result<()>;
-    /// For files with secrets. Only the owner can read the file.
-    fn write_private(&self, name: &str, content: &[u8]) -> io::Result<()> {
-        self.write(name, content)
-    }
-}
+use skua_store::{ConfigFiles, DiskError};
 
 /// A file could not be written.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot write config/{name}: {source}")]
 pub struct SaveError {
     name: &'static str,
-    source: io::Error,
+    source: DiskError,
 }
 
 impl SaveError {
-    pub(crate) fn new(name: &'static str, source: io::Error) -> Self {
+    pub(crate) fn new(name: &'static str, source: DiskError) -> Self {
         Self { name, source }
     }
 }
@@ -38,7 +25,7 @@ impl SaveError {
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {
     #[error("cannot read config/{name}: {source}")]
-    Io { name: &'static str, source: io::Error },
+    Io { name: &'static str, source: DiskError },
     #[error("config/{name} is broken, and so is its backup: {source}")]
     Json { name: &'static str, source: JsonError },
 }
@@ -71,7 +58,7 @@ impl CorruptConfigFiles {
 
 /// The file of one table. It is always written as a whole.
 pub(crate) struct ConfigFile {
-    files: Arc<dyn ConfigStorage>,
+    files: ConfigFiles,
     name: &'static str,
     private: bool,
     broken: Option<CorruptConfigFiles>,
@@ -82,7 +69,7 @@ pub(crate) struct ConfigFile {
 }
 
 impl ConfigFile {
-    pub(crate) fn new(files: Arc<dyn ConfigStorage>, name: &'static str) -> Self {
+    pub(crate) fn new(files: ConfigFiles, name: &'static str) -> Self {
         Self {
             files,
             name,
@@ -160,8 +147,8 @@ impl ConfigFile {
             return Ok(());
         }
         let with = self.asked.load(Ordering::SeqCst);
-        let write = if self.private { ConfigStorage::write_private } else { ConfigStorage::write };
-        write(&*self.files, self.name, &content())
+        let write = if self.private { ConfigFiles::write_private } else { ConfigFiles::write };
+        write(&self.files, self.name, &content())
             .map_err(|source| SaveError { name: self.name, source })?;
         *written = with;
         Ok(())
@@ -170,30 +157,15 @@ impl ConfigFile {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use std::collections::HashMap;
 
     use skua_protocol::json;
 
     use super::*;
 
-    /// Files in memory, each with a backup.
-    #[derive(Default)]
-    pub(crate) struct MemoryFiles(Mutex<HashMap<String, Vec<Vec<u8>>>>);
-
-    impl ConfigStorage for MemoryFiles {
-        fn read(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
-            Ok(lock(&self.0).get(name).and_then(|versions| versions.last().cloned()))
-        }
-
-        fn read_backup(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
-            let files = lock(&self.0);
-            Ok(files.get(name).and_then(|versions| versions.iter().nth_back(1).cloned()))
-        }
-
-        fn write(&self, name: &str, content: &[u8]) -> io::Result<()> {
-            lock(&self.0).entry(name.to_owned()).or_default().push(content.to_vec());
-            Ok(())
-        }
+    /// A folder on a simulated disk.
+    pub(crate) fn memory_files() -> ConfigFiles {
+        let disk = Arc::new(skua_store::disk::SimDisk::new(1));
+        ConfigFiles::new(disk, "/config".into(), Arc::new(|| Ok(())))
     }
 
     fn number(content: &[u8]) -> Result<u32, JsonError> {
@@ -202,7 +174,7 @@ pub(crate) mod tests {
 
     #[test]
     fn a_saved_file_reads_back() {
-        let file = ConfigFile::new(Arc::new(MemoryFiles::default()), "a.json");
+        let file = ConfigFile::new(memory_files(), "a.json");
         assert_eq!(file.load(number).expect("nothing there"), None);
         file.save(|| b"1".to_vec()).expect("memory");
         file.save(|| b"2".to_vec()).expect("memory");
@@ -211,7 +183,7 @@ pub(crate) mod tests {
 
     #[test]
     fn a_broken_file_gives_way_to_its_backup() {
-        let file = ConfigFile::new(Arc::new(MemoryFiles::default()), "a.json");
+        let file = ConfigFile::new(memory_files(), "a.json");
         file.save(|| b"broken".to_vec()).expect("memory");
         assert!(file.load(number).is_err());
         file.save(|| b"2".to_vec()).expect("memory");

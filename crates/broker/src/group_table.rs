@@ -166,20 +166,8 @@ impl GroupTable {
         if let Some(there) = self.get(group) {
             return Some(there);
         }
-        if !may_create(group, auto) {
-            return None;
-        }
-        let make = || SubscriptionGroupConfig::new(group);
-        let (config, made) = self.groups.get_or_insert_with(group, make);
-        if made {
-            tracing::info!(group, "subscription group created by its first use");
-            let mut version = lock(&self.version);
-            version.bump(now);
-            self.note(group);
-            drop(version);
-            self.file.note_change();
-        }
-        Some(config)
+        self.make(std::iter::once(group), auto, now).ok()?;
+        self.get(group)
     }
 
     /// Creates the missing groups whose first use may create them, with one write.
@@ -390,10 +378,6 @@ fn may_create(group: &str, auto: AutoCreateGroups) -> bool {
 }
 
 impl ReplicatedTable for GroupTable {
-    fn begin_journal(&self) {
-        lock(&self.journal).begin();
-    }
-
     fn entry_names(&self) -> Vec<String> {
         // Something can be forbidden to a group that does not exist.
         self.groups.names().into_iter().chain(self.forbidden.names()).collect()
@@ -454,12 +438,12 @@ impl ReplicatedTable for GroupTable {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::files::tests::MemoryFiles;
+    use crate::files::tests::memory_files;
 
     const ALL: AutoCreateGroups = AutoCreateGroups { users: true, systems: true };
     const SYSTEMS: AutoCreateGroups = AutoCreateGroups { users: false, systems: true };
 
-    fn open(files: &Arc<MemoryFiles>) -> GroupTable {
+    fn open(files: &skua_store::ConfigFiles) -> GroupTable {
         let file = ConfigFile::new(files.clone(), "subscriptionGroup.json");
         let table = GroupTable::new(file, Millis(0));
         table.load().expect("readable");
@@ -468,7 +452,7 @@ mod tests {
 
     #[test]
     fn groups_come_into_being_by_use_only_where_allowed() {
-        let files = Arc::new(MemoryFiles::default());
+        let files = memory_files();
         let table = open(&files);
         assert!(table.find("g", SYSTEMS, Millis(1)).is_none());
         assert!(table.find("CID_RMQ_SYS_X", SYSTEMS, Millis(1)).is_some());
@@ -480,7 +464,7 @@ mod tests {
 
     #[test]
     fn forbidden_topics_are_kept_per_group() {
-        let files = Arc::new(MemoryFiles::default());
+        let files = memory_files();
         let table = open(&files);
         table.set_readable("g", "t", false, Millis(1));
         assert!(!table.may_read("g", "t"));
@@ -493,7 +477,7 @@ mod tests {
 
     #[test]
     fn a_list_with_one_bad_group_changes_nothing() {
-        let table = open(&Arc::default());
+        let table = open(&memory_files());
         let configs = vec![SubscriptionGroupConfig::new("g"), SubscriptionGroupConfig::new("")];
         assert!(table.update(configs, Millis(0)).is_err());
         assert!(!table.contains("g"));

@@ -35,7 +35,6 @@ mod limits;
 mod lite;
 mod long_poll;
 mod master_client;
-mod oneshot;
 mod outage;
 mod pop;
 mod queue_locks;
@@ -95,10 +94,7 @@ pub use replication::{
 pub use request::{
     EPOCH_FIELD, GROUP_ORIGIN_FIELD, NOT_ACCEPTED_FIELD, has_replica_at, is_consuming, is_long_poll,
 };
-pub use role::{
-    Leadership, LeadershipChanged, LogCompleteness, MasterAddresses, PromotionError, Role,
-    TakeoverPhase,
-};
+pub use role::{Leadership, LogCompleteness, MasterAddresses, PromotionError, Role, TakeoverPhase};
 pub use runtime::{BrokerRuntime, RoleRequest, RpcError, ScheduledTaskKind, SlaveProgress};
 pub use stats::Distribution;
 pub use store_options::{MachineInfo, store_options};

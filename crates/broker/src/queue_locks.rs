@@ -7,7 +7,7 @@
 //! its whole lifetime. No second client gets a queue while the first one relies on its lock, and
 //! the holder can go on.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::Mutex;
 
 use skua_protocol::Millis;
@@ -42,9 +42,6 @@ impl QueueLock {
     }
 }
 
-/// The client that holds each lock, by the lock's [`name`].
-pub(crate) type LockOwners = BTreeMap<String, String>;
-
 #[derive(Default)]
 struct LockTable {
     groups: HashMap<Box<str>, HashMap<MessageQueue, QueueLock>>,
@@ -77,9 +74,7 @@ fn parse(name: &str) -> Option<(&str, MessageQueue)> {
 
 impl LockTable {
     fn note(&mut self, group: &str, queue: &MessageQueue) {
-        if self.journal.is_kept() {
-            self.journal.note(&name(group, queue));
-        }
+        self.journal.note(&name(group, queue));
     }
 
     fn holder(&self, name: &str) -> Option<&QueueLock> {
@@ -126,20 +121,13 @@ impl LockTable {
         });
     }
 
-    fn for_each(&self, mut f: impl FnMut(String, &QueueLock)) {
-        for (group, locks) in &self.groups {
-            locks.iter().for_each(|(queue, queue_lock)| f(name(group, queue), queue_lock));
-        }
-    }
-
     fn names(&self) -> Vec<String> {
-        self.copy().into_keys().collect()
-    }
-
-    fn copy(&self) -> LockOwners {
-        let mut holders = LockOwners::new();
-        self.for_each(|name, queue_lock| drop(holders.insert(name, queue_lock.client.to_string())));
-        holders
+        let mut names = Vec::new();
+        for (group, locks) in &self.groups {
+            names.extend(locks.keys().map(|queue| name(group, queue)));
+        }
+        names.sort();
+        names
     }
 }
 
@@ -244,11 +232,7 @@ impl QueueLocks {
     /// This broker becomes master. It does not know when locks were last renewed, so their time
     /// begins now.
     pub(crate) fn lead(&self, now: Millis) {
-        let mut table = lock(&self.0);
-        for queue_lock in table.groups.values_mut().flat_map(HashMap::values_mut) {
-            queue_lock.renewed = Some(now);
-        }
-        table.next_sweep = (!table.groups.is_empty()).then(|| now.plus(SWEEP_INTERVAL_MS));
+        self.set_renewed(Some(now));
     }
 
     /// Lets all locks live `ms` longer, because their holders could not renew them for that time.
@@ -260,17 +244,21 @@ impl QueueLocks {
 
     /// Another broker is master now. Locks expire there.
     pub(crate) fn follow(&self) {
+        self.set_renewed(None);
+    }
+
+    fn set_renewed(&self, at: Option<Millis>) {
         let mut table = lock(&self.0);
-        for queue_lock in table.groups.values_mut().flat_map(HashMap::values_mut) {
-            queue_lock.renewed = None;
-        }
-        table.next_sweep = None;
+        table.groups.values_mut().flat_map(HashMap::values_mut).for_each(|it| it.renewed = at);
+        table.next_sweep = at.filter(|_| table.len > 0).map(|at| at.plus(SWEEP_INTERVAL_MS));
     }
 
     /// The holders of all locks.
     #[cfg(test)]
-    pub(crate) fn snapshot(&self) -> LockOwners {
-        lock(&self.0).copy()
+    pub(crate) fn snapshot(&self) -> std::collections::BTreeMap<String, String> {
+        let table = lock(&self.0);
+        let entry = |name: &String| Some((name.clone(), table.holder(name)?.client.to_string()));
+        table.names().iter().filter_map(entry).collect()
     }
 
     /// Frees all locks.
@@ -292,10 +280,6 @@ fn fits(name: &str, client: &str) -> bool {
 }
 
 impl ReplicatedTable for QueueLocks {
-    fn begin_journal(&self) {
-        lock(&self.0).journal.begin();
-    }
-
     fn entry_names(&self) -> Vec<String> {
         lock(&self.0).names()
     }

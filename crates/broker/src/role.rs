@@ -1,18 +1,17 @@
 //! The role of a broker in its group: master, slave, or neither. The role may change while the
 //! broker runs. Work that only a master or only a slave does asks here.
 
-use std::future::Future;
-use std::pin::Pin;
+use std::ops::Deref;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll, Waker};
 
 use arc_swap::ArcSwap;
 use skua_config::FORMAT_VERSION_MAX;
 use skua_config::{BrokerRole, Settings};
 use skua_protocol::names::MASTER_ID;
-use skua_protocol::sync::{WakerKey, Wakers, lock};
+use skua_protocol::sync::lock;
 use skua_store::DiskError;
+use tokio::sync::Notify;
 
 use crate::files::SaveError;
 
@@ -121,8 +120,10 @@ pub(crate) struct RoleState {
     current: ArcSwap<Leadership>,
     /// Each connection of a producer or consumer has a clone.
     pub clients: Arc<()>,
-    /// Counts all changes, and wakes the tasks that wait for the next. Held while one is published.
-    changes: Mutex<RoleChangeWaiters>,
+    /// Held while `current` is replaced.
+    publishing: Mutex<()>,
+    /// Wakes all waiters after each change of `current`.
+    pub changed: Notify,
     /// Held while the role changes.
     pub changing: Mutex<()>,
     /// Counts the requests that are being served as master. Threads use different counters, so that
@@ -142,12 +143,6 @@ thread_local! {
 }
 static NEXT_SHARD: AtomicUsize = AtomicUsize::new(0);
 
-#[derive(Default)]
-struct RoleChangeWaiters {
-    number: u64,
-    waiting: Wakers<u64>,
-}
-
 impl RoleState {
     pub(crate) fn new(role: Role) -> Self {
         let leadership = Leadership {
@@ -162,7 +157,8 @@ impl RoleState {
         Self {
             current: ArcSwap::from_pointee(leadership),
             clients: Arc::default(),
-            changes: Mutex::default(),
+            publishing: Mutex::default(),
+            changed: Notify::new(),
             changing: Mutex::default(),
             in_flight: Default::default(),
         }
@@ -170,22 +166,17 @@ impl RoleState {
 
     /// Counts a request that only a master can serve, until the guard is dropped. `None` if this
     /// broker is not master. A master that hands over its role waits for these requests.
-    pub(crate) fn begin_request(&self) -> Option<MasterRequest<'_>> {
+    pub(crate) fn begin_request(&self) -> Option<MasterRequest<&Self>> {
         let request = self.count_request();
         (self.get() == Role::Master).then_some(request)
     }
 
     /// Counts a request in any role. Call this before reading the role, because a change of the role
     /// sets the role first and reads the counters afterwards.
-    pub(crate) fn count_request(&self) -> MasterRequest<'_> {
+    pub(crate) fn count_request(&self) -> MasterRequest<&Self> {
         let shard = THREAD_SHARD.with(|shard| *shard);
         self.in_flight[shard].0.fetch_add(1, Ordering::SeqCst);
         MasterRequest { state: self, shard }
-    }
-
-    fn end_request(&self, shard: usize) {
-        let before = self.in_flight[shard].0.fetch_sub(1, Ordering::SeqCst);
-        assert!(before > 0, "a request of the master ends that was not counted");
     }
 
     pub(crate) fn is_idle(&self) -> bool {
@@ -236,91 +227,41 @@ impl RoleState {
         });
     }
 
-    /// Publishes a changed value, and wakes the tasks that wait for it. Returns false if `change`
-    /// has changed nothing.
-    pub(crate) fn publish(&self, change: impl FnOnce(&mut Leadership)) -> bool {
-        let waiting = {
-            let mut changes = lock(&self.changes);
-            let before = self.leadership();
-            let mut next = Leadership::clone(&before);
-            change(&mut next);
-            if next == *before {
-                return false;
-            }
-            assert!(next.holds_epoch || next.role != Role::Master, "a master has no epoch");
-            self.current.store(Arc::new(next));
-            changes.number += 1;
-            changes.waiting.take_all()
-        };
-        waiting.for_each(Waker::wake);
-        true
-    }
-
-    /// A future that ends with the next change.
-    pub(crate) fn changed(self: &Arc<Self>) -> LeadershipChanged {
-        LeadershipChanged {
-            state: self.clone(),
-            wait: WakerKey::until(lock(&self.changes).number + 1),
+    /// Publishes a changed value, and wakes the tasks that wait for it.
+    pub(crate) fn publish(&self, change: impl FnOnce(&mut Leadership)) {
+        let publishing = lock(&self.publishing);
+        let before = self.leadership();
+        let mut next = Leadership::clone(&before);
+        change(&mut next);
+        if next == *before {
+            return;
         }
+        assert!(next.holds_epoch || next.role != Role::Master, "a master has no epoch");
+        self.current.store(Arc::new(next));
+        drop(publishing);
+        self.changed.notify_waiters();
     }
 }
 
 /// A request that is being served as master. See [`RoleState::begin_request`].
-pub(crate) struct MasterRequest<'a> {
-    state: &'a RoleState,
+pub(crate) struct MasterRequest<S: Deref<Target = RoleState>> {
+    state: S,
     shard: usize,
 }
 
-impl MasterRequest<'_> {
+impl MasterRequest<&RoleState> {
     /// Keeps the request counted after the borrow ends.
-    pub(crate) fn keep(self, state: &Arc<RoleState>) -> OwnedMasterRequest {
+    pub(crate) fn keep(self, state: &Arc<RoleState>) -> MasterRequest<Arc<RoleState>> {
         let shard = self.shard;
         std::mem::forget(self);
-        OwnedMasterRequest { state: state.clone(), shard }
+        MasterRequest { state: state.clone(), shard }
     }
 }
 
-impl Drop for MasterRequest<'_> {
+impl<S: Deref<Target = RoleState>> Drop for MasterRequest<S> {
     fn drop(&mut self) {
-        self.state.end_request(self.shard);
-    }
-}
-
-pub(crate) struct OwnedMasterRequest {
-    state: Arc<RoleState>,
-    shard: usize,
-}
-
-impl Drop for OwnedMasterRequest {
-    fn drop(&mut self) {
-        self.state.end_request(self.shard);
-    }
-}
-
-/// Ends with the next change of the [`Leadership`].
-#[must_use = "futures do nothing unless polled"]
-pub struct LeadershipChanged {
-    state: Arc<RoleState>,
-    wait: WakerKey<u64>,
-}
-
-impl Future for LeadershipChanged {
-    type Output = ();
-
-    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
-        let this = self.get_mut();
-        let mut changes = lock(&this.state.changes);
-        if changes.number >= this.wait.mark {
-            return Poll::Ready(());
-        }
-        changes.waiting.register(&mut this.wait, context.waker());
-        Poll::Pending
-    }
-}
-
-impl Drop for LeadershipChanged {
-    fn drop(&mut self) {
-        lock(&self.state.changes).waiting.remove(&self.wait);
+        let before = self.state.in_flight[self.shard].0.fetch_sub(1, Ordering::SeqCst);
+        assert!(before > 0, "a request of the master ends that was not counted");
     }
 }
 

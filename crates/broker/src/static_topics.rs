@@ -233,10 +233,6 @@ impl StaticTopics {
 }
 
 impl ReplicatedTable for StaticTopics {
-    fn begin_journal(&self) {
-        lock(&self.journal).begin();
-    }
-
     fn note_entry(&self, name: &str) {
         lock(&self.journal).note(name);
     }

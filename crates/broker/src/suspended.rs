@@ -5,12 +5,12 @@ use bytes::Bytes;
 use skua_protocol::Millis;
 use skua_protocol::service::ConnectionId;
 use skua_store::MessageArrival;
+use tokio::sync::oneshot::Sender;
 
 use crate::clock::{BrokerClock, earlier};
 use crate::filter::MessageFilter;
 use crate::group_queue::GroupQueue;
 use crate::long_poll::{LongPoll, LongPolls, SUSPENDED_PULLS_MAX, WakeReason};
-use crate::oneshot::Sender;
 use crate::pop::polls::{ANY_QUEUE_ID, PopLongPolls};
 
 /// The queue under which notifications wait in `lite_pops`, so that they take no wake-up from a pop.
@@ -28,7 +28,7 @@ impl LongPoll for SuspendedRequest {
     }
 
     fn wake(self, why: WakeReason) {
-        self.sender.send(why);
+        let _ = self.sender.send(why);
     }
 }
 

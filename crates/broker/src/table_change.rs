@@ -21,8 +21,6 @@ const TABLE_LEN_MAX: usize = 16 << 10;
 
 /// A table whose changes are records in the log. It reads and writes only its own part of a [`MetadataRecord`].
 pub(crate) trait ReplicatedTable {
-    /// The table notes its changes from now on.
-    fn begin_journal(&self);
     /// The names of all entries, for a [`MetadataSnapshot`].
     fn entry_names(&self) -> Vec<String>;
     /// Notes an entry as changed, if it still exists.
@@ -288,32 +286,19 @@ pub(crate) struct OrderInfo {
 /// The names of the entries that have changed.
 #[derive(Debug, Default)]
 pub(crate) struct DirtyKeys {
-    is_kept: bool,
     names: BTreeSet<String>,
     /// A record is wanted even if no entry has changed.
     is_touched: bool,
 }
 
 impl DirtyKeys {
-    pub(crate) fn begin(&mut self) {
-        self.is_kept = true;
-    }
-
     /// Asks for a record even if no entry changes.
     pub(crate) fn touch(&mut self) {
-        self.is_touched = self.is_kept;
+        self.is_touched = true;
     }
 
-    pub(crate) fn is_kept(&self) -> bool {
-        self.is_kept
-    }
-
-    /// Returns false if changes are not recorded.
-    pub(crate) fn note(&mut self, name: &str) -> bool {
-        if self.is_kept {
-            self.names.insert(name.to_owned());
-        }
-        self.is_kept
+    pub(crate) fn note(&mut self, name: &str) {
+        self.names.insert(name.to_owned());
     }
 
     /// Whether an entry whose name has this prefix, and for which `holds` returns true, may have

@@ -157,7 +157,7 @@ impl MetadataTables {
         if let Some(version) = saved.offsets_version {
             offsets.set_version(version);
         }
-        let tables = Self {
+        Ok(Self {
             topics,
             groups,
             offsets,
@@ -193,9 +193,7 @@ impl MetadataTables {
             saved: Mutex::new(saved),
             offsets_file,
             light_offsets_file,
-        };
-        tables.logged().iter().for_each(|table| table.begin_journal());
-        Ok(tables)
+        })
     }
 
     /// Set if the log has a record that only a newer release can apply.
@@ -247,9 +245,7 @@ impl MetadataTables {
     pub(crate) fn note_files_taken(&self, store: &Store) -> Result<(), SaveError> {
         if self.has_taken_files.load(Ordering::SeqCst) {
             self.save_position(records_in(store))?;
-            store
-                .sign()
-                .map_err(|cause| SaveError::new("../lock", std::io::Error::other(cause)))?;
+            store.sign().map_err(|cause| SaveError::new("../lock", cause))?;
             self.has_taken_files.store(false, Ordering::SeqCst);
         }
         Ok(())
@@ -405,7 +401,7 @@ impl MetadataTables {
             .map_or(Ok(()), |file| file.save(|| content.clone()))
             .and_then(|()| self.offsets_file.save(|| content));
         if saved.is_err() {
-            self.offsets.mark_changed();
+            self.offsets.note_change();
         }
         saved
     }

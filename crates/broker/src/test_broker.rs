@@ -16,18 +16,16 @@ use skua_protocol::body::{
 };
 use skua_protocol::header::ExtFields;
 use skua_protocol::record::{Message, NewRecord};
-use skua_protocol::request::{
-    HandOver, HandOverResponse, RaftControl, Request, SendMessage, TakeOver, TakeOverResponse,
-};
+use skua_protocol::request::{Request, SendMessage};
 use skua_protocol::service::{BoxFuture, Peer, Service, ServiceOutcome};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
 use skua_store::disk::{CrashKind, SimDisk};
 use skua_store::{Store, StoreControl, StoreOptions};
+use tokio::sync::oneshot::{self, Sender};
 
 use crate::broker::{Broker, BrokerOptions};
 use crate::delay;
-use crate::oneshot::{Sender, oneshot};
 use crate::replication::scripted::ScriptedReplication;
 use crate::runtime::{BrokerRuntime, RpcError, ScheduledTaskKind};
 use crate::store_options::found_deletions;
@@ -68,7 +66,7 @@ impl TestRuntime {
     /// From now on name servers answer again, and so are the waiting calls.
     pub(crate) fn revive_name_servers(&self) {
         let waiting = lock(&self.hanging).take();
-        waiting.into_iter().flatten().for_each(|sender| sender.send(()));
+        waiting.into_iter().flatten().for_each(|sender| _ = sender.send(()));
     }
 }
 
@@ -89,9 +87,9 @@ impl BrokerRuntime for TestRuntime {
         self.registrations.fetch_add(1, Ordering::SeqCst);
         match &mut *lock(&self.hanging) {
             Some(waiting) => {
-                let (sender, receiver) = oneshot();
+                let (sender, receiver) = oneshot::channel();
                 waiting.push(sender);
-                Box::pin(receiver)
+                Box::pin(async { _ = receiver.await })
             }
             None => Box::pin(std::future::ready(())),
         }

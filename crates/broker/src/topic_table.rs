@@ -551,9 +551,8 @@ impl TopicTable {
     }
 
     fn note(&self, changes: &mut TopicChangeState, topic: &str) {
-        if changes.journal.note(topic) {
-            self.has_changes.store(true, Ordering::Release);
-        }
+        changes.journal.note(topic);
+        self.has_changes.store(true, Ordering::Release);
     }
 
     #[cfg(test)]
@@ -660,10 +659,6 @@ pub(crate) fn queue_id(queue: i32) -> QueueId {
 }
 
 impl ReplicatedTable for TopicTable {
-    fn begin_journal(&self) {
-        lock(&self.changes).journal.begin();
-    }
-
     fn entry_names(&self) -> Vec<String> {
         self.topics.names()
     }

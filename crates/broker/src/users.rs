@@ -314,9 +314,9 @@ pub fn inner_credentials(config: &AuthConfig) -> Result<Option<Credentials>, Cre
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::files::tests::MemoryFiles;
+    use crate::files::tests::memory_files;
 
-    fn open(files: &Arc<MemoryFiles>, config: &AuthConfig) -> Result<UserTable, UsersError> {
+    fn open(files: &skua_store::ConfigFiles, config: &AuthConfig) -> Result<UserTable, UsersError> {
         let users = UserTable::open(ConfigFile::new(files.clone(), USERS_FILE), config, None)?;
         users.add_configured(config).map(|()| users)
     }
@@ -327,7 +327,7 @@ mod tests {
 
     #[test]
     fn the_first_user_is_made_once_and_kept() {
-        let files = Arc::<MemoryFiles>::default();
+        let files = memory_files();
         let config = with_first(r#"{"username":"admin","password":"one"}"#);
         let users = open(&files, &config).expect("right");
         let user = users.acl_table().load_full().user("admin").expect("made").clone();
@@ -341,15 +341,14 @@ mod tests {
 
     #[test]
     fn nothing_is_written_where_nobody_is_made() {
-        use crate::files::ConfigStorage;
-        let files = Arc::<MemoryFiles>::default();
+        let files = memory_files();
         open(&files, &AuthConfig::default()).expect("empty");
         assert_eq!(files.read(USERS_FILE).expect("memory"), None);
     }
 
     #[test]
     fn a_first_user_that_is_none_stops_the_start() {
-        let files = Arc::<MemoryFiles>::default();
+        let files = memory_files();
         for text in ["{", "{}", r#"{"username":"x"}"#, r#"{"username":" ","password":"p"}"#] {
             assert!(open(&files, &with_first(text)).is_err(), "{text}");
         }

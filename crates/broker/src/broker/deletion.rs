@@ -19,6 +19,7 @@ use skua_protocol::record::{NewRecord, Record};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, json};
 use skua_store::{AppendReceipt, ReadLimits, Store};
+use tokio::sync::oneshot::{self, Receiver, Sender};
 
 use super::lite_topics::{LiteDeleter, LiteTopics};
 use super::metadata_log::MetadataLog;
@@ -34,7 +35,6 @@ use crate::identity::BrokerIdentity;
 use crate::limits::RateLimits;
 use crate::lite::clients::BrokerView;
 use crate::lite::is_parent;
-use crate::oneshot::{Receiver, Sender, oneshot};
 use crate::pop::PopState;
 use crate::pop::receipt::{retry_topic_v1, retry_topic_v2};
 use crate::replica_set::ReplicaSetOptions;
@@ -210,7 +210,7 @@ impl ResourceDeleter<'_> {
         let mut all = lock(&self.deletions.all);
         self.deletions.has_any.store(true, Ordering::SeqCst);
         let receipt = self.log_deletion(logged, now)?;
-        let (done, receiver) = oneshot();
+        let (done, receiver) = oneshot::channel();
         all.insert(
             receipt.queue_offset.0,
             PendingDeletion { deletion, done: Some(done), ..PendingDeletion::default() },
@@ -292,7 +292,7 @@ impl ResourceDeleter<'_> {
         }
         self.log_deletion(DeletionRecord { done: at + 1, ..DeletionRecord::default() }, now)?;
         if let Some(done) = lock(&self.deletions.all).remove(&at).and_then(|it| it.done) {
-            done.send(());
+            let _ = done.send(());
         }
         Ok(())
     }

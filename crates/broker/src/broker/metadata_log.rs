@@ -12,7 +12,7 @@
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 
-use skua_protocol::body::{PERM_READ, PERM_WRITE, TopicConfig};
+use skua_protocol::body::{LockBatch, PERM_READ, PERM_WRITE, TopicConfig};
 use skua_protocol::names::METADATA_TOPIC;
 use skua_protocol::record::{Message, NewRecord};
 use skua_protocol::sync::lock;
@@ -28,7 +28,7 @@ use crate::files::{LoadError, SaveError};
 use crate::group_queue::GroupQueue;
 use crate::identity::BrokerIdentity;
 use crate::replica_set::ReplicaSetOptions;
-use crate::replication::{LogTransition, Replication};
+use crate::replication::{LogTransition, Need, Replication};
 use crate::role::{PromotionError, Role, RoleState};
 use crate::runtime::ScheduledTaskKind;
 use crate::settings::LiveSettings;
@@ -54,19 +54,6 @@ const SNAPSHOT_ENTRIES_PER_WRITE: usize = 1000;
 
 /// The shortest time between two restores of a follower that has entries of its own.
 const RESTORE_INTERVAL_MS_MIN: i64 = 5_000;
-
-/// Facts about tables in an answer, beside the changes of its request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum MetadataResponseInfo<'a> {
-    Changes,
-    /// Table entries. No other leader may have changed them.
-    Entries,
-    /// Table entries, and the queues that a client of a group holds.
-    QueueLocks {
-        group: &'a str,
-        client: &'a str,
-    },
-}
 
 /// Why it is unknown whether the group agreed on a change.
 #[derive(Debug, thiserror::Error)]
@@ -149,15 +136,15 @@ impl MetadataLog<'_> {
     pub(crate) async fn tables_committed(
         &self,
         epoch: Epoch,
-        answer: MetadataResponseInfo<'_>,
+        need: &Need,
     ) -> Result<(), MetadataCommitError> {
-        let leads = answer != MetadataResponseInfo::Changes;
-        let is_new_holder = || match answer {
-            MetadataResponseInfo::QueueLocks { group, client } => {
-                self.tables.locks.has_changes_of(group, client)
-            }
-            MetadataResponseInfo::Changes | MetadataResponseInfo::Entries => false,
+        let leads = need.is_leadership();
+        let locks = match need {
+            Need::QueueLocks(body) => json::from_slice::<LockBatch>(body).ok(),
+            _ => None,
         };
+        let is_new_holder =
+            |it: &LockBatch| self.tables.locks.has_changes_of(&it.consumer_group, &it.client_id);
         let (ticket, writes) = {
             let log = lock(&self.tables.log);
             let has_changes = self.tables.has_changes();
@@ -173,32 +160,25 @@ impl MetadataLog<'_> {
                     return Err(MetadataCommitError::Lost);
                 }
                 let step = log.step(ticket, self.store.confirmed());
-                if step == CommitStep::Append {
-                    match self.append_changes(&mut log, self.clock.now()) {
-                        // Another member is about to become leader, and it does not have these
-                        // offsets.
-                        Err(cause)
-                            if answer == MetadataResponseInfo::Entries
-                                && cause.is_full()
-                                && self.tables.offsets.has_changes()
-                                && log.found_full(self.clock.now()) < HANDOVER_TIMEOUT_MS =>
-                        {
-                            return Err(cause);
+                if step == CommitStep::Append
+                    && let Err(cause) = self.append_changes(&mut log, self.clock.now())
+                {
+                    let mut needs_record = || match &locks {
+                        Some(locks) => is_new_holder(locks),
+                        // Another member is about to become leader, and it lacks these offsets.
+                        None => {
+                            self.tables.offsets.has_changes()
+                                && log.found_full(self.clock.now()) < HANDOVER_TIMEOUT_MS
                         }
-                        // Consumers may make room on the disk. The group cannot agree on anything
-                        // before.
-                        Err(cause) if leads && cause.is_full() && !is_new_holder() => {
-                            still = Some(self.replication.confirm(epoch));
-                            CommitStep::Done
-                        }
-                        appended => {
-                            appended?;
-                            step
-                        }
+                    };
+                    if !leads || !cause.is_full() || needs_record() {
+                        return Err(cause);
                     }
-                } else {
-                    step
+                    // Consumers may make room on the disk. The group cannot agree on anything before.
+                    still = Some(self.replication.confirm(epoch));
+                    break;
                 }
+                step
             };
             match step {
                 CommitStep::Append => {}

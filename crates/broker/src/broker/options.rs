@@ -1,15 +1,14 @@
 //! The values that a broker is created with.
 
-use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use skua_config::Settings;
-use skua_store::{ConfigFiles, DiskError, Store};
+use skua_store::{DiskError, Store};
 use skua_tiered::TieredStore;
 
 use crate::delay::DelayLevelError;
-use crate::files::{ConfigFile, ConfigStorage, LoadError, SaveError};
+use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::pop::modes;
 use crate::replica_set::ReplicaSetOptions;
 use crate::replication::Replication;
@@ -100,26 +99,5 @@ pub(super) fn config_file(store: &Store, name: &'static str) -> ConfigFile {
     } else {
         store.config_files()
     };
-    ConfigFile::new(Arc::new(StoreFiles(files)), name)
-}
-
-/// The folder of the store that has the configuration files.
-struct StoreFiles(ConfigFiles);
-
-impl ConfigStorage for StoreFiles {
-    fn read(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
-        self.0.read(name).map_err(io::Error::other)
-    }
-
-    fn read_backup(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
-        self.0.read_backup(name).map_err(io::Error::other)
-    }
-
-    fn write(&self, name: &str, content: &[u8]) -> io::Result<()> {
-        self.0.write(name, content).map_err(io::Error::other)
-    }
-
-    fn write_private(&self, name: &str, content: &[u8]) -> io::Result<()> {
-        self.0.write_private(name, content).map_err(io::Error::other)
-    }
+    ConfigFile::new(files, name)
 }

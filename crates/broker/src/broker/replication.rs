@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use skua_config::Settings;
 use skua_protocol::{Millis, PhysicalOffset};
@@ -43,12 +44,7 @@ impl Broker {
 
     /// The names of all topics, including the system's.
     pub fn topic_names(&self) -> Vec<String> {
-        self.tables
-            .topics
-            .all()
-            .into_iter()
-            .map(|topic| topic.config.topic_name.to_string())
-            .collect()
+        self.tables.topics.all().iter().map(|topic| topic.name.to_string()).collect()
     }
 
     /// Whether this is a slave without a live master.
@@ -85,12 +81,13 @@ impl Broker {
 
     /// This broker took over from another master. Its slaves will connect by `until`, a monotonic time.
     pub fn await_slaves(&self, until: Millis) {
-        self.slave_state.set_grace(until);
+        self.slave_state.grace_until.store(until.0, Ordering::Relaxed);
     }
 
     /// True while the slaves of a new master have time to connect.
     pub fn awaits_slaves(&self) -> bool {
-        self.clock.monotonic(self.clock.now()) < self.slave_state.grace()
+        self.clock.monotonic(self.clock.now()).0
+            < self.slave_state.grace_until.load(Ordering::Relaxed)
     }
 
     /// The slaves of this master, and the slaves that were refused because their log differs.

@@ -11,6 +11,7 @@ use skua_config::BrokerRole;
 use skua_protocol::service::BoxFuture;
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset};
+use tokio::sync::futures::Notified;
 
 use super::deletion::PendingDeletions;
 use super::{Broker, OpenError};
@@ -18,8 +19,7 @@ use crate::clock::BrokerClock;
 use crate::error::SettingsError;
 use crate::replication::LogTransition;
 use crate::role::{
-    Leadership, LeadershipChanged, LogCompleteness, MasterAddresses, PromotionError, Role,
-    TakeoverPhase,
+    Leadership, LogCompleteness, MasterAddresses, PromotionError, Role, TakeoverPhase,
 };
 use crate::runtime::ScheduledTaskKind;
 use crate::tables::log::MetadataSource;
@@ -44,9 +44,9 @@ impl Broker {
         self.tables.topics.version().state_version
     }
 
-    /// Ends when the [`Leadership`] has changed.
-    pub fn role_changed(&self) -> LeadershipChanged {
-        self.role.changed()
+    /// Ends with the first change of the [`Leadership`] after this call.
+    pub fn role_changed(&self) -> Notified<'_> {
+        self.role.changed.notified()
     }
 
     /// The address of the master, which may be this broker. `None` while requests must wait.
@@ -72,16 +72,12 @@ impl Broker {
     }
 
     /// Changes the master that a slave follows and forwards to. `epoch` is that master's, if the
-    /// elector names it. Returns false if nothing has changed.
-    pub fn set_master(
-        &self,
-        epoch: Option<i64>,
-        change: impl FnOnce(&mut MasterAddresses),
-    ) -> bool {
+    /// elector names it.
+    pub fn set_master(&self, epoch: Option<i64>, change: impl FnOnce(&mut MasterAddresses)) {
         self.role.publish(|next| {
             next.advance_epoch(epoch.unwrap_or(next.epoch));
             change(&mut next.master);
-        })
+        });
     }
 
     /// Lets epochs begin at 0 again, because the elector has lost its data. Not for a master.
@@ -231,7 +227,6 @@ impl Broker {
                 self.tables.locks.clear();
             }
             self.tables.offsets.become_master();
-            self.tables.offsets.inherit();
             self.delay.rescan();
             // The consumer offsets may be older than the last pops.
             let was_killed = self.store.recovered().was_killed;

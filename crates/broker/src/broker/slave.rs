@@ -21,7 +21,7 @@ pub(crate) struct SlaveState {
     /// A Java master's table has the topics of all records before this offset.
     pub topics_known_until: AtomicU64,
     /// Until this time a new master waits for slaves, although none is connected.
-    grace_until: AtomicI64,
+    pub grace_until: AtomicI64,
     view: Mutex<SlaveLinkStatus>,
     /// `brokerNotActiveTimeoutMillis` at the start; `None` if slaves do not act for their master.
     pub acting_timeout_ms: Option<i64>,
@@ -39,14 +39,6 @@ impl SlaveState {
 
     pub(crate) fn view(&self) -> SlaveLinkStatus {
         lock(&self.view).clone()
-    }
-
-    pub(crate) fn set_grace(&self, until: Millis) {
-        self.grace_until.store(until.0, Ordering::Relaxed);
-    }
-
-    pub(crate) fn grace(&self) -> Millis {
-        Millis(self.grace_until.load(Ordering::Relaxed))
     }
 }
 

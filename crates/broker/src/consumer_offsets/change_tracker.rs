@@ -22,6 +22,7 @@ const NAMES_LEN_MAX: usize = 64 << 10;
 /// because only the newest value counts.
 #[derive(Default)]
 pub(super) struct OffsetChangeTracker {
+    /// Only a leader notes changes. A follower sends its commits to the leader.
     is_kept: AtomicBool,
     changes: Mutex<DirtyOffsets>,
 }
@@ -93,40 +94,30 @@ impl ConsumerOffsets {
             return;
         }
         self.become_slave();
-        for shard in &self.shards {
-            for progress in lock(shard).values_mut().flat_map(|groups| groups.values_mut()) {
-                for marks in &mut progress.queues {
-                    (marks.logged, marks.pending, marks.back) = (false, false, false);
-                    marks.unchecked = false;
-                }
+        self.for_each(|_, _, progress| {
+            for marks in &mut progress.queues {
+                (marks.logged, marks.pending, marks.back) = (false, false, false);
+                marks.unchecked = false;
             }
-        }
+        });
         *lock(&self.journal.changes) = DirtyOffsets::default();
     }
 
     /// Forgets the offsets that `whole` does not have, unless they were committed at this follower.
     fn drop_unknown(&self, whole: &OffsetChanges) {
-        for shard in &self.shards {
-            for (topic, groups) in lock(shard).iter_mut() {
-                for (group, progress) in groups.iter_mut() {
-                    let logged =
-                        whole.offset_table.get(&format!("{topic}{TOPIC_GROUP_SEPARATOR}{group}"));
-                    for marks in &mut progress.queues {
-                        marks.reset = None;
-                        if !marks.local && logged.is_none_or(|it| !it.contains_key(&marks.queue)) {
-                            (marks.committed, marks.logged) = (None, false);
-                        }
-                    }
+        self.for_each(|topic, group, progress| {
+            let logged = whole.offset_table.get(&format!("{topic}{TOPIC_GROUP_SEPARATOR}{group}"));
+            for marks in &mut progress.queues {
+                marks.reset = None;
+                if !marks.local && logged.is_none_or(|it| !it.contains_key(&marks.queue)) {
+                    (marks.committed, marks.logged) = (None, false);
                 }
             }
-        }
+        });
     }
 }
 
 impl ReplicatedTable for ConsumerOffsets {
-    /// Only a [leader](Self::lead) notes changes. A follower sends its commits to the leader.
-    fn begin_journal(&self) {}
-
     fn entry_names(&self) -> Vec<String> {
         let pairs = self.committed_pairs().into_iter();
         let mut names: Vec<_> =

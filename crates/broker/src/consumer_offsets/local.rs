@@ -15,10 +15,15 @@ impl ConsumerOffsets {
         self.keeps_local.store(true, Ordering::Relaxed);
     }
 
-    /// This broker is now the master, so its offsets are the valid ones.
+    /// This broker is now the master, so it inherits the offsets. Pulls from its time as a slave say
+    /// nothing about the master's messages.
     pub(crate) fn become_master(&self) {
         self.keeps_local.store(false, Ordering::Relaxed);
-        self.mark_local(false);
+        self.for_each(|_, _, progress| {
+            for marks in &mut progress.queues {
+                (marks.local, marks.pulled, marks.inherited) = (false, None, true);
+            }
+        });
     }
 
     /// This broker was the master, and its successor may have older offsets. All offsets count as
@@ -36,15 +41,13 @@ impl ConsumerOffsets {
     }
 
     fn mark_local(&self, local: bool) {
-        for shard in &self.shards {
-            for (group, progress) in lock(shard).values_mut().flatten() {
-                // The broker's own offsets follow from its log, which the new master has.
-                let local = local && !group.starts_with(SYSTEM_GROUP_PREFIX);
-                for marks in &mut progress.queues {
-                    marks.local = local && marks.committed.is_some();
-                }
+        self.for_each(|_, group, progress| {
+            // The broker's own offsets follow from its log, which the new master has.
+            let local = local && !group.starts_with(SYSTEM_GROUP_PREFIX);
+            for marks in &mut progress.queues {
+                marks.local = local && marks.committed.is_some();
             }
-        }
+        });
         self.may_have_local.fetch_or(local, Ordering::SeqCst);
     }
 
@@ -55,22 +58,13 @@ impl ConsumerOffsets {
         if !self.may_have_local.swap(false, Ordering::SeqCst) {
             return commits;
         }
-        for shard in &self.shards {
-            for (topic, groups) in lock(shard).iter() {
-                for (group, progress) in groups {
-                    let local = progress.queues.iter().filter(|marks| marks.local);
-                    commits.extend(local.filter_map(|marks| {
-                        let (topic, group) = (topic.to_string(), group.to_string());
-                        Some(LocalCommit {
-                            topic,
-                            group,
-                            queue: marks.queue,
-                            offset: marks.committed?,
-                        })
-                    }));
-                }
-            }
-        }
+        self.for_each(|topic, group, progress| {
+            let local = progress.queues.iter().filter(|marks| marks.local);
+            commits.extend(local.filter_map(|marks| {
+                let (topic, group) = (topic.to_string(), group.to_string());
+                Some(LocalCommit { topic, group, queue: marks.queue, offset: marks.committed? })
+            }));
+        });
         self.may_have_local.fetch_or(!commits.is_empty(), Ordering::SeqCst);
         commits.sort();
         commits

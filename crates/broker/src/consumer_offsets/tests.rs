@@ -1,14 +1,12 @@
-use std::sync::Arc;
-
 use skua_seeds::Random;
 
 use super::*;
 use crate::files::SaveError;
-use crate::files::tests::MemoryFiles;
+use crate::files::tests::memory_files;
 use crate::group_queue::GroupQueue;
 
 fn file_with(content: &[u8]) -> ConfigFile {
-    let file = ConfigFile::new(Arc::new(MemoryFiles::default()), CONSUMER_OFFSET_FILE);
+    let file = ConfigFile::new(memory_files(), CONSUMER_OFFSET_FILE);
     let saved: Result<(), SaveError> = file.save(|| content.to_vec());
     saved.expect("memory");
     file
@@ -115,7 +113,7 @@ fn committed(table: &ConsumerOffsets) -> Known {
 /// After a restart it has what was written. Each reset is returned exactly once.
 fn play(seed: u64) {
     let mut chance = Random(seed);
-    let files = std::sync::Arc::new(crate::files::tests::MemoryFiles::default());
+    let files = crate::files::tests::memory_files();
     let file = ConfigFile::new(files, CONSUMER_OFFSET_FILE);
     let mut table = ConsumerOffsets::new(1, Millis(0));
     let (mut known, mut written) = (Known::new(), Known::new());

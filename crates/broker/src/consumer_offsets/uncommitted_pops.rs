@@ -4,7 +4,6 @@
 //! its place may also lose the check point, and then the group must continue at the message.
 
 use skua_protocol::PhysicalOffset;
-use skua_protocol::sync::lock;
 
 use super::{ConsumerOffsets, GroupOffsets, QueueOffsetEntry};
 use crate::group_queue::GroupQueue;
@@ -34,14 +33,12 @@ impl GroupOffsets {
 impl ConsumerOffsets {
     /// Sets offsets back before the pops whose check points end after `confirmed`.
     pub(super) fn undo_pops_after(&self, confirmed: PhysicalOffset) {
-        for shard in &self.shards {
-            for progress in lock(shard).values_mut().flat_map(|groups| groups.values_mut()) {
-                for at in 0..progress.queues.len() {
-                    progress.queues[at].committed = progress.sure(&progress.queues[at], confirmed);
-                }
-                progress.popped = Vec::new();
+        self.for_each(|_, _, progress| {
+            for at in 0..progress.queues.len() {
+                progress.queues[at].committed = progress.sure(&progress.queues[at], confirmed);
             }
-        }
+            progress.popped = Vec::new();
+        });
     }
 
     /// Notes that the messages from queue offset `from` on are popped. Call this before the next

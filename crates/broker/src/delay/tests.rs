@@ -176,7 +176,7 @@ fn what_a_group_has_not_agreed_on_is_delivered_again() {
 fn javas_progress_file_is_understood() {
     let file = r#"{"dataVersion":{"counter":17,"stateVersion":0,"timestamp":5},"offsetTable":{
         1:2,18:0}}"#;
-    let files = std::sync::Arc::new(crate::files::tests::MemoryFiles::default());
+    let files = crate::files::tests::memory_files();
     let file_of = |name| ConfigFile::new(files.clone(), name);
     file_of(DELAY_OFFSET_FILE).save(|| file.into()).expect("memory");
     let rules = PersistOptions { interval_ms: 10_000, version_step: 200 };

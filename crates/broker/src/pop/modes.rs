@@ -70,10 +70,6 @@ fn name(topic: &str, group: &str) -> String {
 }
 
 impl ReplicatedTable for RequestModeTable {
-    fn begin_journal(&self) {
-        lock(&self.journal).begin();
-    }
-
     fn note_entry(&self, name: &str) {
         lock(&self.journal).note(name);
     }

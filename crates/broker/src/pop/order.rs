@@ -113,6 +113,8 @@ struct OrderInfoTable {
     saved: u64,
     /// Changed queues for the group's log, by [`name`].
     journal: DirtyKeys,
+    /// False for lite topics, whose entries are only in memory.
+    is_logged: bool,
 }
 
 impl OrderInfoTable {
@@ -128,9 +130,13 @@ impl OrderInfoTable {
 
     fn note(&mut self, GroupQueue { topic, group, queue }: GroupQueue<&str>) {
         self.changes += 1;
-        if self.journal.is_kept() {
+        if self.is_logged {
             self.journal.note(&name(&key(topic, group), queue));
         }
+    }
+
+    fn get_mut(&mut self, of: GroupQueue<&str>) -> Option<&mut OrderInfo> {
+        self.infos.get_mut(&key(of.topic, of.group))?.get_mut(&of.queue)
     }
 
     fn at(&self, name: &str) -> Option<&OrderInfo> {
@@ -165,14 +171,16 @@ impl OrderInfoTable {
         range: impl RangeBounds<String>,
         mut stays: impl FnMut(&str, i32, &OrderInfo) -> bool,
     ) {
-        let Self { infos, journal, changes, .. } = self;
+        let Self { infos, journal, changes, is_logged, .. } = self;
         let mut emptied = Vec::new();
         for (key, queues) in infos.range_mut(range) {
             queues.retain(|&queue, info| {
                 let stays = stays(key, queue, info);
                 if !stays {
                     *changes += 1;
-                    journal.note(&name(key, queue));
+                    if *is_logged {
+                        journal.note(&name(key, queue));
+                    }
                 }
                 stays
             });
@@ -241,21 +249,9 @@ impl ConsumerOrderInfos {
 
     pub(crate) fn open(file: ConfigFile) -> Result<Self, LoadError> {
         let stored = file.load(json::from_trusted::<OrderInfoFile>)?.unwrap_or_default();
-        let mut table = OrderInfoTable { infos: stored.table, ..OrderInfoTable::default() };
-        let keys: Vec<OrderInfoKey> = table
-            .infos
-            .iter()
-            .filter_map(|(key, queues)| Some((split_topic_and_group(key)?, queues)))
-            .flat_map(|((topic, group), queues)| {
-                queues.keys().map(|&queue| GroupQueue {
-                    topic: topic.to_owned(),
-                    group: group.to_owned(),
-                    queue,
-                })
-            })
-            .collect();
-        for GroupQueue { topic, group, queue } in keys {
-            table.plan(GroupQueue { topic: &topic, group: &group, queue });
+        let mut table = OrderInfoTable { is_logged: true, ..OrderInfoTable::default() };
+        for (key, queues) in stored.table {
+            queues.into_iter().for_each(|(queue, info)| table.set(&name(&key, queue), Some(info)));
         }
         Ok(Self { table: Mutex::new(table), file: Some(file) })
     }
@@ -332,10 +328,8 @@ impl ConsumerOrderInfos {
         offset: i64,
         pop_time: i64,
     ) -> OrderedAckResult {
-        let GroupQueue { topic, group, queue } = group_queue;
         let mut table = lock(&self.table);
-        let queues = table.infos.get_mut(&key(topic, group));
-        let Some(info) = queues.and_then(|queues| queues.get_mut(&queue)) else {
+        let Some(info) = table.get_mut(group_queue) else {
             return OrderedAckResult::Commit(offset.saturating_add(1));
         };
         if info.offsets.is_empty() {
@@ -364,10 +358,8 @@ impl ConsumerOrderInfos {
         pop_time: i64,
         visible_at: Millis,
     ) {
-        let GroupQueue { topic, group, queue } = group_queue;
         let mut table = lock(&self.table);
-        let queues = table.infos.get_mut(&key(topic, group));
-        let Some(info) = queues.and_then(|queues| queues.get_mut(&queue)) else { return };
+        let Some(info) = table.get_mut(group_queue) else { return };
         if info.pop_time == pop_time && info.queue_offsets().any(|popped| popped == offset) {
             info.visible_at.get_or_insert_default().insert(offset, visible_at.0);
             table.note(group_queue);
@@ -394,10 +386,8 @@ impl ConsumerOrderInfos {
 
     /// Hides all messages of a pop until `visible_at`. This does not count as a delivery.
     pub(crate) fn suspend(&self, group_queue: GroupQueue<&str>, pop_time: i64, visible_at: Millis) {
-        let GroupQueue { topic, group, queue } = group_queue;
         let mut table = lock(&self.table);
-        let queues = table.infos.get_mut(&key(topic, group));
-        let Some(info) = queues.and_then(|queues| queues.get_mut(&queue)) else { return };
+        let Some(info) = table.get_mut(group_queue) else { return };
         if info.pop_time == pop_time {
             let counts = info.counts.iter_mut().flat_map(BTreeMap::values_mut);
             counts.filter(|count| **count > 0).for_each(|count| *count -= 1);
@@ -520,10 +510,6 @@ impl ConsumerOrderInfos {
 }
 
 impl ReplicatedTable for ConsumerOrderInfos {
-    fn begin_journal(&self) {
-        lock(&self.table).journal.begin();
-    }
-
     fn entry_names(&self) -> Vec<String> {
         lock(&self.table).names()
     }

@@ -17,7 +17,7 @@ use super::record::{Ack, CheckPoint, ReviveBatch, ReviveEntry, changed};
 use super::resume::{ResumeMarker, ResumeOffsets};
 use super::revive::{DueMessages, ReviveQueueState};
 use crate::files::ConfigFile;
-use crate::files::tests::MemoryFiles;
+use crate::files::tests::memory_files;
 use crate::group_queue::GroupQueue;
 
 const SEED_COUNT: u64 = 3000;
@@ -484,7 +484,7 @@ fn every_message_is_acknowledged_or_comes_again_and_none_too_early() {
 fn ordered_pops_keep_their_order_over_restarts() {
     skua_seeds::each(SEED_COUNT, |seed| {
         let mut dice = Random(seed);
-        let files = std::sync::Arc::new(MemoryFiles::default());
+        let files = memory_files();
         let open = || {
             ConsumerOrderInfos::open(ConfigFile::new(files.clone(), super::order::ORDER_INFO_FILE))
                 .expect("whole")

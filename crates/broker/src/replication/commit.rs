@@ -1,13 +1,12 @@
 //! The promise of one response, and the broker's part in making it true.
 
 use bytes::Bytes;
-use skua_protocol::body::LockBatch;
-use skua_protocol::{Command, PhysicalOffset, ResponseCode, json};
+use skua_protocol::{Command, PhysicalOffset, ResponseCode};
 use skua_store::{Epoch, FlushError};
 
 use super::ReplicationError;
 use crate::broker::Broker;
-use crate::broker::metadata_log::{MetadataCommitError, MetadataResponseInfo};
+use crate::broker::metadata_log::MetadataCommitError;
 
 const RECORD_TIMEOUT_REMARK: &str = "the record is stored, but not safe yet: the disk or a slave did not confirm it in time; try again";
 
@@ -132,18 +131,7 @@ impl Commit {
         if !self.depends_on_tables(broker) {
             return true;
         }
-        let locks = match &self.need {
-            Need::QueueLocks(body) => json::from_slice::<LockBatch>(body).ok(),
-            _ => None,
-        };
-        let info = match &locks {
-            Some(LockBatch { consumer_group, client_id, .. }) => {
-                MetadataResponseInfo::QueueLocks { group: consumer_group, client: client_id }
-            }
-            None if self.need.is_leadership() => MetadataResponseInfo::Entries,
-            None => MetadataResponseInfo::Changes,
-        };
-        let committed = broker.metadata_log().tables_committed(epoch, info).await;
+        let committed = broker.metadata_log().tables_committed(epoch, &self.need).await;
         if let Err(cause) = &committed {
             skua_coverage::debug!(%cause, "the group has not agreed on an answer");
         }

@@ -9,9 +9,9 @@ use skua_protocol::ResponseCode;
 use skua_protocol::body::TopicConfig;
 use skua_protocol::sync::lock;
 use skua_store::StoreControl;
+use tokio::sync::oneshot;
 
 use super::*;
-use crate::oneshot::oneshot;
 use crate::test_broker::{TestBroker, poll, ready};
 use crate::{COMMIT_TIMEOUT_MS, ReplicaSetOptions};
 
@@ -131,12 +131,12 @@ fn only_the_replication_decides_whether_a_send_is_acknowledged() {
         (Some(CopyError::Timeout), ResponseCode::FlushSlaveTimeout),
         (Some(CopyError::NoSlave), ResponseCode::SlaveNotAvailable),
     ] {
-        let (release, delay) = oneshot();
-        *lock(&test.replication.delay) = Some(Box::pin(delay));
+        let (release, delay) = oneshot::channel();
+        *lock(&test.replication.delay) = Some(Box::pin(async { _ = delay.await }));
         *lock(&test.replication.copy_error) = error;
         let mut waiting = test.start(&test.peer, send()).expect_err("the script has not decided");
         assert!(poll(&mut waiting).is_pending());
-        release.send(());
+        release.send(()).expect("the answer waits");
         assert_eq!(ready(waiting).code, code as i32);
     }
     let end = test.store.appended();

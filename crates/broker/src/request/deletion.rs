@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use futures_util::future::{Either, select};
 use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis};
 
@@ -22,17 +21,14 @@ pub(super) fn serve(
     };
     let broker = broker.clone();
     Ok(ServiceOutcome::Later(Box::pin(async move {
-        let limit = broker.clock.sleep(COMMIT_TIMEOUT_MS);
+        let deadline = broker.clock.sleep(COMMIT_TIMEOUT_MS);
         let done = Box::pin(async {
             broker.store.confirmed_when(receipt.end, receipt.epoch).await.ok()?;
-            done.await;
+            done.await.ok()?;
             // The answer also waits for the second record.
             broker.store.note_log();
             Some(Command::success())
         });
-        match select(done, limit).await {
-            Either::Left((Some(answer), _)) => answer,
-            _ => RequestError::NotCommitted.answer(),
-        }
+        deadline.limit(done).await.flatten().unwrap_or_else(|| RequestError::NotCommitted.answer())
     })))
 }

@@ -146,8 +146,7 @@ async fn call_master(
             skua_coverage::mark!("a request is not forwarded, because no master is found");
             return None;
         }
-        let sleep = broker.clock.sleep(pause_ms.min(left_ms));
-        select(changed, sleep).await;
+        broker.clock.sleep(pause_ms.min(left_ms)).limit(pin!(changed)).await;
     }
 }
 

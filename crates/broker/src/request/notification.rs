@@ -142,7 +142,7 @@ impl SuspendedNotification {
         let parked = park_in(&self.broker, polls, &self.peer, key, wanted, has_more);
         let Some((_, woken)) = parked else { return ServiceOutcome::Reply(answer(false, true)) };
         ServiceOutcome::Later(Box::pin(async move {
-            let why = woken.await;
+            let why = woken.await.unwrap_or(WakeReason::Closed);
             let found = self.has_messages();
             let now = self.broker.clock.monotonic(self.broker.clock.now());
             if found || why != WakeReason::Arrival || self.deadline <= now {

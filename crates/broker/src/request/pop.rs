@@ -11,6 +11,7 @@ use skua_protocol::body::{
 use skua_protocol::request::{PopMessage, PopMessageResponse};
 use skua_protocol::service::{Peer, ServiceOutcome};
 use skua_protocol::{Command, Millis, names};
+use tokio::sync::oneshot::{self, Receiver};
 
 use super::bounds::READ_RETRY_DELAY_MS;
 use super::context::{HandlerOutcome, HandlerResult, RequestContext, check_kept};
@@ -20,8 +21,7 @@ use crate::broker::Broker;
 use crate::error::{QueueUnavailable, RequestError};
 use crate::filter::{MessageFilter, SubscriptionTooLong};
 use crate::group_queue::GroupQueue;
-use crate::long_poll::{PollOwner, WakeReason};
-use crate::oneshot::{Receiver, oneshot};
+use crate::long_poll::{LongPoll, PollOwner, WakeReason};
 use crate::pop::polls::{ANY_QUEUE_ID, PollLimits, PopLongPolls, PopPollId};
 use crate::pop::receipt::{retry_topic_v1, retry_topic_v2};
 use crate::pop::record::CHECK_POINT_MESSAGES_MAX;
@@ -343,18 +343,14 @@ pub(crate) fn park_in(
     (deadline, filter): (Millis, MessageFilter),
     has_more: impl FnOnce() -> bool,
 ) -> Option<(PopPollId, Receiver<WakeReason>)> {
-    let (sender, woken) = oneshot();
+    let (sender, woken) = oneshot::channel();
     let waiter = SuspendedRequest { filter, sender };
     let ticket = polls.park(key, PollOwner::of(&**peer), deadline, waiter, limits(broker)).ok()?;
     // A message may have arrived since the last attempt, or the broker may have begun to stop.
     if (broker.is_stopping() || has_more())
         && let Some(waiter) = polls.take(ticket)
     {
-        waiter.sender.send(if broker.is_stopping() {
-            WakeReason::Shutdown
-        } else {
-            WakeReason::Arrival
-        });
+        waiter.wake(if broker.is_stopping() { WakeReason::Shutdown } else { WakeReason::Arrival });
     }
     broker.clock.wake_for_timeout(deadline);
     Some((ticket, woken))
@@ -422,7 +418,7 @@ async fn wait(
             {
                 let mut parking =
                     SuspendedPopGuard { broker: &broker, pop: &pop, ticket, is_over: false };
-                let why = woken.await;
+                let why = woken.await.unwrap_or(WakeReason::Closed);
                 parking.is_over = true;
                 why
             }

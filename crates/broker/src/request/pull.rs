@@ -18,6 +18,7 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, QueueId, RequestCode, ResponseCode};
 use skua_store::{ConsumeQueueEntry, ExtraFilters, ReadLimits, ReadResult, ReadStatus, is_lmq};
 use skua_tiered::PendingRead;
+use tokio::sync::oneshot;
 
 use super::bounds::{READ_RETRY_DELAY_MS, check_read, end_of, high_watermark_of, min_of};
 use super::context::RequestContext;
@@ -32,7 +33,6 @@ use crate::filter::{MessageFilter, SubscriptionTooLong};
 use crate::group_queue::GroupQueue;
 use crate::held::HoldReason;
 use crate::long_poll::{LongPoll, PollOwner, PullPosition, WakeReason};
-use crate::oneshot::oneshot;
 use crate::replication::Wait;
 use crate::runtime::ScheduledTaskKind;
 use crate::stats::Traffic;
@@ -481,7 +481,7 @@ fn park(
         Ok(slot) => slot,
         Err(exceeded) => return refuse(&RequestError::PullRateLimited(exceeded)),
     };
-    let (sender, woken) = oneshot();
+    let (sender, woken) = oneshot::channel();
     let topic = &pull.topic.config.topic_name;
     let position = PullPosition { topic, queue: pull.queue, from: pull.from };
     let parked = SuspendedRequest { filter: pull.filter.clone(), sender };
@@ -499,7 +499,7 @@ fn park(
     broker.clock.wake_for_timeout(deadline);
     let broker = broker.clone();
     ServiceOutcome::Later(Box::pin(async move {
-        let why = woken.await;
+        let why = woken.await.unwrap_or(WakeReason::Closed);
         drop(slot_of_group);
         match why {
             // Nobody reads this answer.

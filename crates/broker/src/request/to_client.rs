@@ -52,9 +52,7 @@ pub(crate) fn consume_directly(call: &RequestContext<'_>, request: Command) -> H
     let (_, offset) =
         parse_offset_id(id).map_err(|cause| RequestError::Other(cause.to_string()))?;
     let missing = || RequestError::NoMessageToView(offset.0 as i64);
-    let body =
-        open_message((&**broker).into(), &broker.authorizer, &**peer, &request, offset, now)?
-            .ok_or_else(missing)?;
+    let body = open_message(broker, &**peer, &request, offset, now)?.ok_or_else(missing)?;
     let topic = header.topic.as_ref().and_then(|topic| broker.tables.topics.get(topic));
     let config = broker.tables.groups.get(&group);
     header.broker_name = Some(broker.identity.name.as_str().into());

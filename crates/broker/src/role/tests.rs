@@ -192,8 +192,8 @@ fn offsets_do_not_go_back_when_the_new_master_has_older_ones() {
 fn role_epoch_and_master_change_together() {
     let test = TestBroker::with("brokerRole=SLAVE\nbrokerId=1\n");
     let broker = &test.broker;
-    assert!(broker.set_master(Some(3), |master| master.address = Some("old".to_owned())));
-    assert!(!broker.set_master(None, |_| {}));
+    broker.set_master(Some(3), |master| master.address = Some("old".to_owned()));
+    broker.set_master(None, |_| {});
     let before = broker.leadership();
     drop(broker.lead(4, crate::LogCompleteness::Clean, test.now).expect("it has the whole log"));
     assert_eq!((before.role, before.epoch, before.led_epoch()), (Role::Slave(1), 3, None));
@@ -202,7 +202,8 @@ fn role_epoch_and_master_change_together() {
     broker.demote(1);
     assert_eq!((broker.leadership().epoch, broker.leadership().led_epoch()), (4, None));
     broker.restart_epochs();
-    assert!(broker.set_master(Some(1), |_| {}));
+    broker.set_master(Some(1), |_| {});
+    assert_eq!(broker.leadership().epoch, 1);
 }
 
 #[test]

@@ -1,5 +1,5 @@
 use super::*;
-use crate::files::tests::MemoryFiles;
+use crate::files::tests::memory_files;
 
 fn item(generation: i32, bname: &str, logic_offset: i64, end_offset: i64) -> Item {
     Item { generation, bname: bname.into(), logic_offset, end_offset, ..Item::default() }
@@ -17,7 +17,7 @@ fn mapping(epoch: i64, items: Vec<Item>) -> Mapping {
     }
 }
 
-fn open(files: &Arc<MemoryFiles>) -> StaticTopics {
+fn open(files: &skua_store::ConfigFiles) -> StaticTopics {
     StaticTopics::open("b1", ConfigFile::new(files.clone(), QUEUE_MAPPING_FILE), Millis(0))
         .expect("readable")
 }
@@ -39,7 +39,7 @@ fn an_offset_lies_in_the_item_that_began_last_before_it() {
 
 #[test]
 fn mappings_may_grow_and_not_change() {
-    let table = open(&Arc::default());
+    let table = open(&memory_files());
     let put = |mapping: Mapping, force| {
         table.check("S", &mapping, force).map(|()| table.set(mapping, Millis(1)))
     };
@@ -63,7 +63,7 @@ fn mappings_may_grow_and_not_change() {
 
 #[test]
 fn the_file_is_javas() {
-    let files = Arc::new(MemoryFiles::default());
+    let files = memory_files();
     let java = r#"{"dataVersion":{"counter":1,"stateVersion":0,"timestamp":7},
         "topicQueueMappingInfoMap":{"S":{"bname":"b1","currIdMap":{},"dirty":false,"epoch":9,
         "hostedQueues":{0:[{"bname":"b1","endOffset":-1,"gen":3,"logicOffset":5,"queueId":2,

@@ -117,10 +117,6 @@ impl ConsumePause {
 }
 
 impl ReplicatedTable for ConsumePause {
-    fn begin_journal(&self) {
-        lock(&self.state).journal.begin();
-    }
-
     fn entry_names(&self) -> Vec<String> {
         lock(&self.state).entry.iter().map(|_| LOG_END_KEY.to_owned()).collect()
     }

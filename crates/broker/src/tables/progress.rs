@@ -151,10 +151,6 @@ impl DeliveryProgress {
 }
 
 impl ReplicatedTable for DeliveryProgress {
-    fn begin_journal(&self) {
-        lock(&self.state).journal.begin();
-    }
-
     fn note_entry(&self, name: &str) {
         lock(&self.state).journal.note(name);
     }

@@ -1,6 +1,5 @@
 use super::*;
-use crate::files::ConfigStorage;
-use crate::files::tests::MemoryFiles;
+use crate::files::tests::memory_files;
 
 const NOW: Millis = Millis(1_000);
 
@@ -19,7 +18,7 @@ fn system() -> SystemTopicOptions<'static> {
     }
 }
 
-fn open(files: &Arc<MemoryFiles>) -> TopicTable {
+fn open(files: &skua_store::ConfigFiles) -> TopicTable {
     let file = ConfigFile::new(files.clone(), "topics.json");
     let table = TopicTable::new(file, &system(), NOW);
     table.load().expect("readable");
@@ -35,13 +34,13 @@ fn the_systems_topics_are_those_a_java_broker_registers() {
     let body = include_str!("../../tests/fixtures/register_broker_topics.json");
     let java: TopicConfigSerializeWrapper =
         json::from_slice(body.as_bytes()).expect("recorded from Java");
-    let ours = open(&Arc::default()).snapshot();
+    let ours = open(&memory_files()).snapshot();
     assert_eq!(ours.topic_config_table, java.topic_config_table);
 }
 
 #[test]
 fn a_topic_made_by_its_first_send_inherits_and_is_exported() {
-    let files = Arc::new(MemoryFiles::default());
+    let files = memory_files();
     let table = open(&files);
     let (topic, made) = table.auto_create(asked("T", 4), true, NOW).expect("saved").expect("made");
     assert!(made);
@@ -58,7 +57,7 @@ fn a_topic_made_by_its_first_send_inherits_and_is_exported() {
 
 #[test]
 fn nothing_is_inherited_where_that_is_not_allowed() {
-    let table = open(&Arc::default());
+    let table = open(&memory_files());
     let none = |asked, enabled| table.auto_create(asked, enabled, NOW).expect("no file").is_none();
     assert!(none(asked("T", 4), false));
     assert!(none(AutoCreateTopic { template: "BenchmarkTest", ..asked("T", 4) }, true));
@@ -68,7 +67,7 @@ fn nothing_is_inherited_where_that_is_not_allowed() {
 
 #[test]
 fn changes_are_told_once_and_carry_the_version() {
-    let table = open(&Arc::default());
+    let table = open(&memory_files());
     let before = table.version();
     table.auto_create(asked("T", 4), true, Millis(2_000)).expect("saved");
     let (version, topics) = table.take_unregistered();
@@ -82,7 +81,7 @@ fn changes_are_told_once_and_carry_the_version() {
 
 #[test]
 fn an_update_with_one_bad_attribute_changes_nothing() {
-    let table = open(&Arc::default());
+    let table = open(&memory_files());
     let bad = TopicConfig {
         attributes: [("+nonsense".to_owned(), "1".to_owned())].into(),
         ..TopicConfig::new("U", 1, 6)
@@ -93,7 +92,7 @@ fn an_update_with_one_bad_attribute_changes_nothing() {
 
 #[test]
 fn attributes_are_kept_over_updates_that_do_not_name_them() {
-    let table = open(&Arc::default());
+    let table = open(&memory_files());
     let with = TopicConfig {
         attributes: [("+message.type".to_owned(), "DELAY".to_owned())].into(),
         ..TopicConfig::new("T", 4, 6)
@@ -107,7 +106,7 @@ fn attributes_are_kept_over_updates_that_do_not_name_them() {
 
 #[test]
 fn the_file_is_javas_and_survives_a_restart() {
-    let files = Arc::new(MemoryFiles::default());
+    let files = memory_files();
     let table = open(&files);
     table.update(vec![TopicConfig::new("T", 2, 4)], Millis(5)).expect("saved");
     table.export().expect("memory");
@@ -126,7 +125,7 @@ fn the_file_is_javas_and_survives_a_restart() {
 
 #[test]
 fn a_stored_topic_of_billions_of_queues_has_as_many_as_a_topic_may() {
-    let files = Arc::<MemoryFiles>::default();
+    let files = memory_files();
     let wide = r#"{"topicConfigTable":{"Wide":{"topicName":"Wide","perm":6,
         "readQueueNums":2147483647,"writeQueueNums":2147483647}}}"#;
     files.write("topics.json", wide.as_bytes()).expect("written");

@@ -63,10 +63,6 @@ impl UserTable {
 }
 
 impl ReplicatedTable for UserTable {
-    fn begin_journal(&self) {
-        lock(&self.logged).journal.begin();
-    }
-
     fn note_entry(&self, name: &str) {
         lock(&self.logged).journal.note(name);
     }

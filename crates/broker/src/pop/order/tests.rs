@@ -1,8 +1,5 @@
-use std::sync::Arc;
-
 use super::*;
-use crate::files::ConfigStorage;
-use crate::files::tests::MemoryFiles;
+use crate::files::tests::memory_files;
 use crate::group_queue::GroupQueue;
 
 const NOW: Millis = Millis(1_700_000_000_000);
@@ -19,7 +16,7 @@ fn pop<'a>(offsets: &'a [i64], attempt_id: Option<&'a str>) -> OrderedPop<'a> {
 
 #[test]
 fn javas_file_is_read_and_written() {
-    let files = Arc::new(MemoryFiles::default());
+    let files = memory_files();
     let text = br#"{"table":{"T@g":{3:{"a":"one","cm":1,"i":1000,"l":1700000000000,"o":[5,1],"oc":{6:2},"popTime":1700000000000}}}}"#;
     files.write(ORDER_INFO_FILE, text).expect("in memory");
     let open = || {
@@ -49,11 +46,8 @@ fn javas_file_is_read_and_written() {
 
 #[test]
 fn acknowledgements_count_for_their_own_pop() {
-    let orders = ConsumerOrderInfos::open(ConfigFile::new(
-        Arc::new(MemoryFiles::default()),
-        ORDER_INFO_FILE,
-    ))
-    .expect("nothing");
+    let orders = ConsumerOrderInfos::open(ConfigFile::new(memory_files(), ORDER_INFO_FILE))
+        .expect("nothing");
     assert_eq!(
         orders.ack(GroupQueue { topic: "T", group: "g", queue: 0 }, 4, 1),
         OrderedAckResult::Commit(5),
@@ -85,11 +79,8 @@ fn acknowledgements_count_for_their_own_pop() {
 
 #[test]
 fn queues_are_announced_when_they_may_be_free() {
-    let orders = ConsumerOrderInfos::open(ConfigFile::new(
-        Arc::new(MemoryFiles::default()),
-        ORDER_INFO_FILE,
-    ))
-    .expect("nothing");
+    let orders = ConsumerOrderInfos::open(ConfigFile::new(memory_files(), ORDER_INFO_FILE))
+        .expect("nothing");
     orders.popped(GroupQueue { topic: "T", group: "g", queue: 0 }, &pop(&[4], None), NOW);
     assert_eq!(orders.run_due(NOW), (vec![], Some(NOW.plus(1000))));
     orders.change(GroupQueue { topic: "T", group: "g", queue: 0 }, 4, NOW.0, NOW.plus(5000));

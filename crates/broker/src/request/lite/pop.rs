@@ -16,6 +16,7 @@ use skua_protocol::service::{Peer, ServiceOutcome};
 use skua_protocol::{Command, Millis, QueueId, ResponseCode, names};
 use skua_store::{ExtraFilters, ReadLimits, ReadResult, ReadStatus};
 use skua_tiered::PendingRead;
+use tokio::sync::oneshot::Receiver;
 
 use crate::broker::Broker;
 use crate::broker::messages::MessageReader;
@@ -25,7 +26,6 @@ use crate::group_queue::GroupQueue;
 use crate::lite::clients::BrokerView;
 use crate::lite::{self, LITE_QUEUE_ID, REVIVE_QUEUE_ID};
 use crate::long_poll::WakeReason;
-use crate::oneshot::Receiver;
 use crate::pop::order::{DeliveryCounts, OrderedAckResult, OrderedPop};
 use crate::pop::polls::{ANY_QUEUE_ID, PopPollId};
 use crate::pop::receipt::ReceiptHandle;
@@ -232,7 +232,7 @@ async fn wait(
     let mut pins = None;
     loop {
         let why = match parked.take() {
-            Some((_, woken)) => woken.await,
+            Some((_, woken)) => woken.await.unwrap_or(WakeReason::Closed),
             None => {
                 broker.clock.sleep(BUSY_RETRY_DELAY_MS).await;
                 WakeReason::Arrival

@@ -6,7 +6,6 @@ use std::fmt::Debug;
 use skua_protocol::body::{ConsumerOffsets, DataVersion};
 use skua_protocol::json;
 
-use crate::queue_locks::LockOwners;
 use crate::table_change::MetadataRecord;
 use crate::table_change::OrderInfo;
 use crate::test_group::TestGroup;
@@ -21,7 +20,7 @@ pub(crate) struct Tables {
     pub forbidden: BTreeMap<String, BTreeMap<String, i32>>,
     pub offsets: BTreeMap<(String, i32), i64>,
     pub orders: BTreeMap<String, OrderInfo>,
-    pub locks: LockOwners,
+    pub locks: BTreeMap<String, String>,
     pub topics_at: DataVersion,
 }
 
