@@ -326,45 +326,25 @@ impl DelayLevels {
             }
             waiting.truncate(left);
             left -= waiting.len();
-            let due_time = |entry: &DelayedMessage| level.due_time(store, queue, entry, now);
-            if let Some(due) = self.deliver_some(store, delivered, &due_time, &waiting, next, now) {
-                return due;
+            for entry in &waiting {
+                if entry.deliver_at > now.0 {
+                    let due = level.due_time(store, queue, entry, now);
+                    if due > now.0 {
+                        return due;
+                    }
+                }
+                if let Err(error) = store_again(store, delivered, entry, now) {
+                    if matches!(error, DeliveryError::Transient(_) | DeliveryError::Damaged(_)) {
+                        skua_coverage::warn!(%error, "a delayed message cannot be delivered now");
+                        return now.plus(RETRY_DELAY_MS).0;
+                    }
+                    let offset = entry.physical_offset;
+                    skua_coverage::error!(%offset, cause = %error, "a delayed message is skipped");
+                }
+                *next = entry.queue_offset + 1;
             }
         }
         now.0
-    }
-
-    /// Delivers these messages until one is not due. Returns when to go on; `None`: at once.
-    fn deliver_some(
-        &self,
-        store: &Store,
-        delivered: &dyn Fn(&str, Traffic),
-        due_time: &dyn Fn(&DelayedMessage) -> i64,
-        waiting: &[DelayedMessage],
-        next: &mut i64,
-        now: Millis,
-    ) -> Option<i64> {
-        for entry in waiting {
-            if entry.deliver_at > now.0 {
-                let due = due_time(entry);
-                if due > now.0 {
-                    return Some(due);
-                }
-            }
-            if let Err(error) = store_again(store, delivered, entry, now) {
-                if matches!(error, DeliveryError::Transient(_) | DeliveryError::Damaged(_)) {
-                    skua_coverage::warn!(%error, "a delayed message cannot be delivered now");
-                    return Some(now.plus(RETRY_DELAY_MS).0);
-                }
-                skua_coverage::error!(
-                    offset = %entry.physical_offset,
-                    cause = %error,
-                    "a delayed message is skipped"
-                );
-            }
-            *next = entry.queue_offset + 1;
-        }
-        None
     }
 
     fn note(&self, deliveries: u64, now: Millis) {

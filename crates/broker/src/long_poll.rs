@@ -312,16 +312,7 @@ impl<W: LongPoll> LongPolls<W> {
             let mut out = Vec::new();
             {
                 let mut shard = lock(shard);
-                let keys: Vec<_> = shard
-                    .topics
-                    .iter()
-                    .flat_map(|(topic, queues)| {
-                        queues
-                            .iter()
-                            .filter(|(_, parked)| parked.iter().any(&leaves))
-                            .map(|(queue, _)| TopicQueue { topic: topic.clone(), queue: *queue })
-                    })
-                    .collect();
+                let keys: HashSet<_> = shard.tickets.values().cloned().collect();
                 for TopicQueue { topic, queue } in keys {
                     shard.drain(&topic, queue, |parked| leaves(parked), &mut out);
                 }

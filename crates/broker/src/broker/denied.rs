@@ -8,8 +8,9 @@ use skua_acl::{ACCESS_KEY, AuthError, Authorizer, forwarded};
 use skua_protocol::names::METADATA_TOPIC;
 use skua_protocol::service::Peer;
 use skua_protocol::{Command, Millis, PhysicalOffset, RequestCode};
-use skua_store::{Store, UncheckedRecord};
+use skua_store::UncheckedRecord;
 
+use super::Broker;
 use super::messages::MessageReader;
 use crate::client::sender;
 use crate::error::RequestError;
@@ -55,30 +56,28 @@ pub fn deny(
 /// Returns the bytes of a record that the handler found by an offset or an id. The sender of
 /// `request` needs the right to the record's real topic. `None` if there is no such message.
 pub(crate) fn open_record(
-    store: &Store,
-    authorizer: &Authorizer,
+    broker: &Broker,
     peer: &dyn Peer,
     request: &Command,
     found: UncheckedRecord,
     now: Millis,
 ) -> Result<Option<Bytes>, RequestError> {
-    if !store.has_written(&found)? {
+    if !broker.store.has_written(&found)? {
         return Ok(None);
     }
-    open_written(authorizer, peer, request, found, now)
+    open_written(&broker.authorizer, peer, request, found, now)
 }
 
 /// Like [`open_record`], for the message at an offset. It may be in the object store.
 pub(crate) fn open_message(
-    messages: MessageReader<'_>,
-    authorizer: &Authorizer,
+    broker: &Broker,
     peer: &dyn Peer,
     request: &Command,
     offset: PhysicalOffset,
     now: Millis,
 ) -> Result<Option<Bytes>, RequestError> {
-    let Some(found) = messages.record_at(offset)? else { return Ok(None) };
-    open_written(authorizer, peer, request, found, now)
+    let Some(found) = MessageReader::from(broker).record_at(offset)? else { return Ok(None) };
+    open_written(&broker.authorizer, peer, request, found, now)
 }
 
 fn open_written(

@@ -36,7 +36,6 @@ use crate::pop::{PopRecovery, PopState};
 use crate::role::RoleState;
 use crate::runtime::ScheduledTaskKind;
 use crate::settings::LiveSettings;
-use crate::stats::Traffic;
 use crate::suspended::SuspendedRequests;
 use crate::tables::MetadataTables;
 use crate::topic_table::queue_id;
@@ -676,10 +675,8 @@ impl PopReviver<'_> {
                     self.stats.count_retry(&due.topic, &due.group);
                 }
                 self.stats.count_pop_entry(&done, |stats| &stats.pop_entries_written);
-                let bytes = receipts.first().map_or(0, |receipt| u64::from(receipt.size));
-                if let Some(topic) = self.tables.topics.get(&retry_topic) {
-                    self.stats.count_put(&topic, Traffic { queue: 0, messages: 1, bytes }, now);
-                }
+                let size = receipts.first().map_or(0, |receipt| receipt.size);
+                self.stats.count_stored(&retry_topic, QueueId(0), size, now);
                 Ok(())
             }
             Err(error) if error.is_of_the_message() => {

@@ -54,6 +54,14 @@ impl Statistics<'_> {
         self.counters.put(messages, bytes, now);
     }
 
+    /// Counts one message of `size` bytes, if its topic exists.
+    pub(crate) fn count_stored(&self, topic: &str, queue: QueueId, size: u32, now: Millis) {
+        if let Some(topic) = self.tables.topics.get(topic) {
+            let put = Traffic { queue: queue.0 as i32, messages: 1, bytes: size.into() };
+            self.count_put(&topic, put, now);
+        }
+    }
+
     /// Counts messages that a group got by a request that began at `now`.
     pub(crate) fn count_got(&self, topic: &Topic, group: &str, got: Traffic, now: Millis) {
         let Traffic { queue, messages, bytes } = got;

@@ -32,7 +32,6 @@ use crate::outage::AcceptingSince;
 use crate::role::{Role, RoleState};
 use crate::runtime::{BrokerRuntime, ScheduledTaskKind};
 use crate::settings::LiveSettings;
-use crate::stats::Traffic;
 use crate::tables::MetadataTables;
 use crate::transaction::TransactionError;
 use crate::transaction::half_queue::{
@@ -646,11 +645,7 @@ fn deliver(
         ..NewRecord::copy_of(half)
     };
     let receipt = append(broker.store, &record, now)?;
-    if let Some(topic) = broker.tables.topics.get(stored_topic) {
-        let put =
-            Traffic { queue: stored_queue.0 as i32, messages: 1, bytes: u64::from(receipt.size) };
-        broker.stats.count_put(&topic, put, now);
-    }
+    broker.stats.count_stored(stored_topic, stored_queue, receipt.size, now);
     Ok(())
 }
 

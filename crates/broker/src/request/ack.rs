@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use base64::Engine as _;
 use bytestring::ByteString;
 use skua_protocol::body::{BatchAck, BatchAckBody};
 use skua_protocol::request::{
@@ -15,6 +16,7 @@ use super::bounds::{high_watermark_of, min_of};
 use super::context::{HandlerOutcome, HandlerResult, RequestContext, check_kept, reply};
 use super::lite;
 use super::pop::check_invisible_time;
+use super::recall::BASE64;
 use crate::broker::Broker;
 use crate::error::RequestError;
 use crate::group_queue::GroupQueue;
@@ -247,30 +249,11 @@ fn ack_item(
 /// The numbers of the bits that are set in a little-endian bit set in base64.
 fn bits(text: &str) -> Result<Vec<i64>, RequestError> {
     let bad = || RequestError::BitSet(names::shown(text));
-    let value = |byte: u8| match byte {
-        b'A'..=b'Z' => Some(byte - b'A'),
-        b'a'..=b'z' => Some(byte - b'a' + 26),
-        b'0'..=b'9' => Some(byte - b'0' + 52),
-        b'+' | b'-' => Some(62),
-        b'/' | b'_' => Some(63),
-        _ => None,
-    };
-    let mut bits = Vec::new();
-    let (mut pool, mut pooled, mut bytes) = (0u32, 0, 0i64);
-    for byte in text.trim_end_matches('=').bytes() {
-        pool = pool << 6 | u32::from(value(byte).ok_or_else(bad)?);
-        pooled += 6;
-        if pooled >= 8 {
-            pooled -= 8;
-            let byte = (pool >> pooled) as u8;
-            bits.extend((0..8).filter(|bit| byte & (1 << bit) != 0).map(|bit| bytes * 8 + bit));
-            bytes += 1;
-            if bits.len() > BATCH_ACK_MESSAGES_MAX {
-                return Err(bad());
-            }
-        }
-    }
-    Ok(bits)
+    let text = text.trim_end_matches('=').replace('+', "-").replace('/', "_");
+    let bytes = BASE64.decode(text).map_err(|_| bad())?;
+    let set = (0..bytes.len() * 8).filter(|bit| bytes[bit / 8] & (1 << (bit % 8)) != 0);
+    let bits: Vec<_> = set.take(BATCH_ACK_MESSAGES_MAX + 1).map(|bit| bit as i64).collect();
+    if bits.len() > BATCH_ACK_MESSAGES_MAX { Err(bad()) } else { Ok(bits) }
 }
 
 pub(crate) fn check_receipt(call: &RequestContext<'_>, request: Command) -> HandlerResult {

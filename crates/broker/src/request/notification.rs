@@ -19,7 +19,8 @@ use skua_tiered::PendingRead;
 
 use super::bounds::{check_read, high_watermark_of, min_of};
 use super::context::{HandlerOutcome, HandlerResult, RequestContext, check_kept};
-use super::pop::{check_topic_and_group, has_messages, park_in, retry_topics};
+use super::fetching;
+use super::pop::{check_topic_and_group, has_messages, park_in, poll_deadline, retry_topics};
 use super::retries::RetryUser;
 use crate::broker::Broker;
 use crate::broker::messages::MessageReader;
@@ -32,9 +33,6 @@ use crate::long_poll::WakeReason;
 use crate::pop::record::is_retried_for;
 use crate::suspended::LITE_NOTIFICATION_QUEUE_ID;
 use crate::topic_table::Topic;
-
-/// A waiting notification is answered this long before its client gives up.
-const POLL_TIMEOUT_MARGIN_MS: i64 = 50;
 
 fn check_broker(broker: &Broker) -> Result<(), RequestError> {
     if !broker.may_read() {
@@ -71,9 +69,7 @@ fn start(
         let nothing = NotificationResponse { has_msg: false, polling_full: Some(false) };
         return ServiceOutcome::Reply(error.answer().with_header(&nothing));
     }
-    let born = if header.born_time == 0 { now } else { Millis(header.born_time) };
-    let deadline = broker.clock.monotonic(now).plus(header.poll_time).plus(born.since(now).min(0));
-    let deadline = deadline.plus(-POLL_TIMEOUT_MARGIN_MS);
+    let deadline = poll_deadline(broker, header.born_time, header.poll_time, now);
     let waiting =
         SuspendedNotification { broker: broker.clone(), peer: peer.clone(), header, deadline };
     if waiting.has_messages() {
@@ -148,11 +144,7 @@ impl SuspendedNotification {
             if found || why != WakeReason::Arrival || self.deadline <= now {
                 return answer(found, !found && why == WakeReason::Evicted);
             }
-            match self.park() {
-                ServiceOutcome::Later(later) => later.await,
-                ServiceOutcome::Reply(answer) => answer,
-                ServiceOutcome::Blocking(_) => answer(false, false),
-            }
+            fetching::answer_of(self.park()).await
         }))
     }
 }

@@ -38,7 +38,7 @@ const REQUEST_EXPIRY_GRACE_MS: i64 = 500;
 /// A waiting pop is answered this long before its client gives up.
 const POLL_TIMEOUT_MARGIN_MS: i64 = 50;
 /// Pause before the next attempt when other pops use all queues.
-const BUSY_RETRY_DELAY_MS: i64 = 2;
+pub(super) const BUSY_RETRY_DELAY_MS: i64 = 2;
 /// Attempts between two pauses.
 const ATTEMPTS_BEFORE_BACKOFF: u32 = 8;
 /// Attempts of a pop that does not wait.
@@ -153,6 +153,32 @@ pub(crate) fn check_invisible_time(ms: i64) -> Result<(), RequestError> {
     if ms > INVISIBLE_MS_MAX { Err(RequestError::InvisibleTime { ms }) } else { Ok(()) }
 }
 
+fn born_at(born_time: i64, now: Millis) -> Millis {
+    if born_time == 0 { now } else { Millis(born_time) }
+}
+
+/// The latest time for the answer to a long poll, on the monotonic clock.
+pub(super) fn poll_deadline(broker: &Broker, born_time: i64, poll_ms: i64, now: Millis) -> Millis {
+    let end = broker.clock.monotonic(now).plus(poll_ms);
+    end.plus(born_at(born_time, now).since(now).min(0)).plus(-POLL_TIMEOUT_MARGIN_MS)
+}
+
+/// Refuses a pop that comes too late, or to a broker that must not be read.
+pub(super) fn check_broker(
+    broker: &Broker,
+    born_time: i64,
+    poll_ms: i64,
+    now: Millis,
+) -> Result<(), RequestError> {
+    if now.since(born_at(born_time, now)).saturating_sub(poll_ms) > REQUEST_EXPIRY_GRACE_MS {
+        return Err(RequestError::PopTooLate { ip: broker.identity.ip.clone() });
+    }
+    if !broker.may_read() {
+        return Err(RequestError::PopForbidden { ip: broker.identity.ip.clone(), what: "pop" });
+    }
+    Ok(())
+}
+
 /// The checks that pops, peeks and notifications share.
 pub(crate) fn check_topic_and_group(
     broker: &Broker,
@@ -191,13 +217,7 @@ fn check(
     now: Millis,
 ) -> Result<PopRequest, RequestError> {
     let settings = broker.settings();
-    let born = if header.born_time == 0 { now } else { Millis(header.born_time) };
-    if now.since(born).saturating_sub(header.poll_time) > REQUEST_EXPIRY_GRACE_MS {
-        return Err(RequestError::PopTooLate { ip: broker.identity.ip.clone() });
-    }
-    if !broker.may_read() {
-        return Err(RequestError::PopForbidden { ip: broker.identity.ip.clone(), what: "pop" });
-    }
+    check_broker(broker, header.born_time, header.poll_time, now)?;
     if header.max_msg_nums > CHECK_POINT_MESSAGES_MAX as i32 {
         return Err(RequestError::PopTooMany { ip: broker.identity.ip.clone() });
     }
@@ -227,7 +247,7 @@ fn check(
     };
     broker.clients().note_subscription((&header.consumer_group, &header.topic), wants, now);
     check_room(broker, &**peer, &header.consumer_group)?;
-    let deadline = broker.clock.monotonic(now).plus(header.poll_time).plus(born.since(now).min(0));
+    let deadline = poll_deadline(broker, header.born_time, header.poll_time, now);
     Ok(PopRequest {
         queue: (header.queue_id >= 0).then_some(header.queue_id),
         max_messages: usize::try_from(header.max_msg_nums).unwrap_or(0),
@@ -237,7 +257,7 @@ fn check(
         attempt_id: header.attempt_id.clone().filter(|_| header.order == Some(true)),
         filter,
         deadline: (header.poll_time > 0 && header.max_msg_nums > 0 && !broker.is_stopping())
-            .then_some(deadline.plus(-POLL_TIMEOUT_MARGIN_MS)),
+            .then_some(deadline),
         group,
         topic,
     })
@@ -292,35 +312,18 @@ fn first_attempt(
     attempt: PopAttempt,
     now: Millis,
 ) -> ServiceOutcome {
-    if !attempt.is_final() && attempt.fetch.is_some() {
-        return ServiceOutcome::Later(Box::pin(wait(
-            broker.clone(),
-            peer.clone(),
-            pop,
-            attempt,
-            None,
-        )));
-    }
-    if attempt.is_final() || (pop.deadline.is_none() && !attempt.busy) {
-        return ServiceOutcome::Reply(attempt.answer());
-    }
-    match pop.deadline {
-        Some(deadline) if deadline < broker.clock.monotonic(now) => {
-            ServiceOutcome::Reply(attempt.answer())
-        }
-        deadline => {
-            let peer = peer.clone();
-            let broker = broker.clone();
-            // Park before this function returns, so that the pop does not miss a message.
-            let parked = deadline.map(|_| park(&broker, &peer, &pop)).transpose();
-            match parked {
-                Ok(parked) => {
-                    ServiceOutcome::Later(Box::pin(wait(broker, peer, pop, attempt, parked)))
-                }
-                Err(PollingFull) => ServiceOutcome::Reply(attempt.full()),
-            }
-        }
-    }
+    let parked = match pop.deadline {
+        _ if attempt.is_final() => return ServiceOutcome::Reply(attempt.answer()),
+        _ if attempt.fetch.is_some() => None,
+        None if attempt.busy => None,
+        // Park before this function returns, so that the pop does not miss a message.
+        Some(at) if at >= broker.clock.monotonic(now) => match park(broker, peer, &pop) {
+            Ok(parked) => Some(parked),
+            Err(PollingFull) => return ServiceOutcome::Reply(attempt.full()),
+        },
+        _ => return ServiceOutcome::Reply(attempt.answer()),
+    };
+    ServiceOutcome::Later(Box::pin(wait(broker.clone(), peer.clone(), pop, attempt, parked)))
 }
 
 /// The limit of waiting pops is reached.

@@ -4,7 +4,6 @@ pub(crate) mod filter;
 
 use std::sync::Arc;
 
-use futures_util::future::{Either, select};
 use skua_config::Settings;
 use skua_protocol::body::{ConsumeType, EXPRESSION_TAG, MessageModel, SubscriptionGroupConfig};
 use skua_protocol::names::{self, MASTER_ID};
@@ -169,11 +168,7 @@ fn read_from_disk(
     broker.clock.wake_at(ScheduledTaskKind::Upkeep, ends);
     match after_fetch(broker, peer, pull, found, now) {
         ServiceOutcome::Reply(answer) if is_throttled => {
-            let sleep = broker.clock.sleep(COLD_READ_DELAY_MS);
-            ServiceOutcome::Later(Box::pin(async move {
-                sleep.await;
-                answer
-            }))
+            delayed(broker, COLD_READ_DELAY_MS, answer)
         }
         outcome => outcome,
     }
@@ -395,8 +390,8 @@ fn if_still_master(
     };
     let broker = broker.clone();
     ServiceOutcome::Later(Box::pin(async move {
-        match select(leads, broker.clock.sleep(COMMIT_TIMEOUT_MS)).await {
-            Either::Left((true, _)) => moved,
+        match broker.clock.sleep(COMMIT_TIMEOUT_MS).limit(leads).await {
+            Some(true) => moved,
             _ => ask_again(&broker, &pull, QueueUnavailable::Stale, broker.clock.now()),
         }
     }))
@@ -577,7 +572,11 @@ fn unavailable(
         QueueUnavailable::Unreadable | QueueUnavailable::Stale => READ_RETRY_DELAY_MS,
         QueueUnavailable::Changed => METADATA_APPLY_RETRY_DELAY_MS,
     };
-    let sleep = broker.clock.sleep(delay_ms.min(suspend_ms));
+    delayed(broker, delay_ms.min(suspend_ms), answer)
+}
+
+fn delayed(broker: &Broker, ms: i64, answer: Command) -> ServiceOutcome {
+    let sleep = broker.clock.sleep(ms);
     ServiceOutcome::Later(Box::pin(async move {
         sleep.await;
         answer

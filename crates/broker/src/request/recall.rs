@@ -13,14 +13,13 @@ use skua_protocol::service::ServiceOutcome;
 use super::context::{HandlerResult, RequestContext};
 use crate::broker::Broker;
 use crate::error::RequestError;
-use crate::stats::Traffic;
 use crate::topic_table::queue_id;
 
 const HANDLE_VERSION: &str = "v1";
 const RECALL_TAG: &str = "_RECALL_TAG_";
 
 /// Java's encoder adds padding. Its decoder accepts texts with and without padding.
-const BASE64: GeneralPurpose = GeneralPurpose::new(
+pub(super) const BASE64: GeneralPurpose = GeneralPurpose::new(
     &alphabet::URL_SAFE,
     GeneralPurposeConfig::new()
         .with_decode_padding_mode(DecodePaddingMode::Indifferent)
@@ -150,10 +149,7 @@ fn store(call: &RequestContext<'_>, request: &Command) -> HandlerResult {
         skua_coverage::warn!(%cause, "a request to recall was not stored");
         RequestError::RecallFailed
     })?;
-    if let Some(topic) = broker.tables.topics.get(waits.topic) {
-        let bytes = u64::from(receipt.size);
-        broker.stats().count_put(&topic, Traffic { queue: waits.queue, messages: 1, bytes }, now);
-    }
+    broker.stats().count_stored(waits.topic, record.queue_id, receipt.size, now);
     let answer = RecallMessageResponse { msg_id: handle.unique_id.into() };
     Ok(Command::success().with_header(&answer))
 }

@@ -23,7 +23,7 @@ use skua_store::{AppendError, AppendReceipt};
 
 use super::context::RequestContext;
 use super::retries::RetryUser;
-use super::{failed_send, recall};
+use super::{failed_send, recall, send_back};
 use crate::broker::Broker;
 use crate::broker::acting::ESCAPED_FIELD;
 use crate::broker::transactions::RESERVED_PROPERTY_BYTES;
@@ -65,42 +65,23 @@ const NEW_TOPIC_TYPES: [&str; 5] = ["FIFO", "DELAY", "TRANSACTION", "LITE", "PRI
 pub(crate) fn send(call: &RequestContext<'_>, request: Command) -> ServiceOutcome {
     let RequestContext { broker, peer, now, code, is_in_flight } = *call;
     let from = sender(&**peer, &request);
-    match (SendRequest {
-        broker,
-        from,
-        code,
-        request: &request,
-        now,
-        is_in_flight,
-        on_connection: true,
-    })
-    .run()
-    {
-        Ok(outcome) => outcome,
-        Err(SendAbort::Error(error)) => ServiceOutcome::Reply(refuse(broker, &error)),
-        Err(SendAbort::NeedsDisk) => {
-            let broker = broker.clone();
-            ServiceOutcome::Blocking(Box::new(move || {
-                let send = SendRequest {
-                    broker: &broker,
-                    from,
-                    code,
-                    request: &request,
-                    now,
-                    is_in_flight,
-                    on_connection: false,
-                };
-                match send.run() {
-                    Ok(outcome) => outcome,
-                    Err(SendAbort::Error(error)) => ServiceOutcome::Reply(refuse(&broker, &error)),
-                    // Only sends on a connection's thread return this.
-                    Err(SendAbort::NeedsDisk) => {
-                        ServiceOutcome::Reply(Command::response(ResponseCode::SystemError))
-                    }
-                }
-            }))
+    let attempt = move |broker: &Arc<Broker>, request: &Command, on_connection| {
+        match (SendRequest { broker, from, code, request, now, is_in_flight, on_connection }).run()
+        {
+            Ok(outcome) => Some(outcome),
+            Err(SendAbort::Error(error)) => Some(ServiceOutcome::Reply(refuse(broker, &error))),
+            Err(SendAbort::NeedsDisk) => None,
         }
+    };
+    if let Some(outcome) = attempt(broker, &request, true) {
+        return outcome;
     }
+    let broker = broker.clone();
+    ServiceOutcome::Blocking(Box::new(move || {
+        // Only a send on a connection's thread can lack an outcome.
+        let failed = || ServiceOutcome::Reply(Command::response(ResponseCode::SystemError));
+        attempt(&broker, &request, false).unwrap_or_else(failed)
+    }))
 }
 
 /// Every answer to a send names the region and the trace switch, even a refusal.
@@ -488,14 +469,10 @@ impl SendRequest<'_> {
             return Ok(None);
         }
         let wanted = dlq_topic_config(group);
-        if let Some(topic) = broker.tables.topics.get(&wanted.topic_name) {
-            broker.tables.topics.note_use(&topic);
-            return Ok(Some(topic));
-        }
-        if self.on_connection {
+        if self.on_connection && !broker.tables.topics.contains(&wanted.topic_name) {
             return Err(SendAbort::NeedsDisk);
         }
-        Ok(Some(broker.tables.topics.ensure(wanted, self.now)?.0))
+        Ok(Some(send_back::ensure(broker, wanted, self.now)?))
     }
 
     fn check_message(

@@ -16,7 +16,6 @@ use crate::broker::Broker;
 use crate::broker::denied::open_message;
 use crate::client::sender;
 use crate::error::RequestError;
-use crate::stats::Traffic;
 use crate::topic_table::{DLQ_QUEUES, Topic, dlq_topic_config, queue_id, retry_topic_config};
 
 /// The delay level of the first retry. Each further retry uses the next level.
@@ -46,15 +45,8 @@ pub(crate) fn send_back(call: &RequestContext<'_>, request: Command) -> HandlerR
 
     let missing = || RequestError::NoMessageAt(header.offset);
     let offset = u64::try_from(header.offset).map_err(|_| missing())?;
-    let bytes = open_message(
-        (&**broker).into(),
-        &broker.authorizer,
-        &**peer,
-        &request,
-        PhysicalOffset(offset),
-        now,
-    )?
-    .ok_or_else(missing)?;
+    let bytes = open_message(broker, &**peer, &request, PhysicalOffset(offset), now)?
+        .ok_or_else(missing)?;
     let record = Record::parse(&bytes).map_err(|_| missing())?;
     let id = header.origin_msg_id.as_deref().unwrap_or_default();
     let unique_id = record.properties().get(properties::UNIQ_KEY);
@@ -108,10 +100,7 @@ pub(crate) fn send_back(call: &RequestContext<'_>, request: Command) -> HandlerR
         ..NewRecord::copy_of(&record)
     };
     let receipt = broker.store.append(&again, now)?;
-    let bytes = u64::from(receipt.size);
-    if let Some(topic) = broker.tables.topics.get(stored_topic) {
-        broker.stats().count_put(&topic, Traffic { queue: stored_queue, messages: 1, bytes }, now);
-    }
+    broker.stats().count_stored(stored_topic, again.queue_id, receipt.size, now);
     let first_topic = record.properties().get(properties::RETRY_TOPIC).unwrap_or(record.topic());
     broker.stats().count_send_back(first_topic, group);
     if !dead {

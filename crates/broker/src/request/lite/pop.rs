@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use bytestring::ByteString;
 use skua_protocol::body::SubscriptionGroupConfig;
 use skua_protocol::memory::RESPONSE_LEN_SOFT_MAX;
@@ -33,17 +33,13 @@ use crate::pop::record::CHECK_POINT_MESSAGES_MAX;
 use crate::request::bounds::{READ_RETRY_DELAY_MS, check_read};
 use crate::request::context::{HandlerOutcome, RequestContext, check_kept};
 use crate::request::fetching;
-use crate::request::pop::{check_invisible_time, first_offset, park_in};
+use crate::request::pop::{
+    BUSY_RETRY_DELAY_MS, check_broker, check_invisible_time, first_offset, park_in, poll_deadline,
+};
 use crate::runtime::ScheduledTaskKind;
 use crate::stats::Traffic;
 use crate::topic_table::Topic;
 
-/// A request is refused if it is older than its poll time plus this.
-const REQUEST_EXPIRY_GRACE_MS: i64 = 500;
-/// A waiting pop is answered this long before its client gives up.
-const POLL_TIMEOUT_MARGIN_MS: i64 = 50;
-/// Pause before the next attempt when another pop uses the same lite topic.
-const BUSY_RETRY_DELAY_MS: i64 = 2;
 /// A new group begins at the last message, unless the first message is still in memory (Java:
 /// `ConsumeInitMode.MAX`).
 const CONSUME_INIT_MODE_MAX: i32 = 1;
@@ -75,7 +71,7 @@ impl LitePopRequest {
 #[derive(Default)]
 struct LitePopAttempt {
     bodies: Vec<Bytes>,
-    counts: String,
+    counts: Vec<String>,
     messages: usize,
     busy: bool,
     /// Why a lite topic gave no message, although it may have some.
@@ -101,17 +97,15 @@ impl LitePopAttempt {
             pop_time: now.0,
             invisible_time: pop.invisible_time,
             revive_qid: REVIVE_QUEUE_ID,
-            order_count_info: Some(self.counts.into()),
+            order_count_info: Some(self.counts.join(";").into()),
             ..PopLiteMessageResponse::default()
         };
         let (code, status) = match self.messages {
             0 => (empty, ReadStatus::NoMessageInQueue),
             _ => (ResponseCode::Success, ReadStatus::Found),
         };
-        let mut body = BytesMut::with_capacity(self.bodies.iter().map(Bytes::len).sum());
-        self.bodies.iter().for_each(|part| body.extend_from_slice(part));
         let answer = Command::response(code).with_header(&header).with_remark(status.name());
-        answer.with_body(body.freeze())
+        answer.with_body(self.bodies.concat())
     }
 }
 
@@ -135,13 +129,7 @@ fn check(
     header: &PopLiteMessage,
     now: Millis,
 ) -> Result<LitePopRequest, RequestError> {
-    let born = if header.born_time == 0 { now } else { Millis(header.born_time) };
-    if now.since(born).saturating_sub(header.poll_time) > REQUEST_EXPIRY_GRACE_MS {
-        return Err(RequestError::PopTooLate { ip: broker.identity.ip.clone() });
-    }
-    if !broker.may_read() {
-        return Err(RequestError::PopForbidden { ip: broker.identity.ip.clone(), what: "pop" });
-    }
+    check_broker(broker, header.born_time, header.poll_time, now)?;
     if header.max_msg_num > CHECK_POINT_MESSAGES_MAX as i32 {
         return Err(RequestError::LitePopTooMany { ip: broker.identity.ip.clone() });
     }
@@ -172,7 +160,6 @@ fn check(
     }
     let most = broker.settings().broker.max_messages_per_second_of_group;
     broker.limits.may_get(group, most, now).map_err(RequestError::PullRateLimited)?;
-    let deadline = broker.clock.monotonic(now).plus(header.poll_time).plus(born.since(now).min(0));
     let waits = header.poll_time > 0 && !broker.is_stopping();
     Ok(LitePopRequest {
         holder,
@@ -182,7 +169,7 @@ fn check(
         max_messages: usize::try_from(header.max_msg_num).unwrap_or(0),
         invisible_time: header.invisible_time,
         attempt_id: header.attempt_id.clone(),
-        deadline: waits.then(|| deadline.plus(-POLL_TIMEOUT_MARGIN_MS)),
+        deadline: waits.then(|| poll_deadline(broker, header.born_time, header.poll_time, now)),
     })
 }
 
@@ -426,22 +413,12 @@ fn read(
 
 /// The counts like Java's broker writes them: one number for each message, or an entry for each
 /// message that was delivered before.
-fn add_counts(text: &mut String, counts: &DeliveryCounts, messages: usize) {
-    use std::fmt::Write as _;
-    let separate = |text: &mut String| {
-        if !text.is_empty() {
-            text.push(';');
-        }
-    };
+fn add_counts(texts: &mut Vec<String>, counts: &DeliveryCounts, messages: usize) {
     if counts.each.is_empty() {
-        for _ in 0..messages {
-            separate(text);
-            let _ = write!(text, "{}", counts.least);
-        }
+        texts.extend(std::iter::repeat_n(counts.least.to_string(), messages));
     }
     for (offset, count) in &counts.each {
-        separate(text);
-        let _ = write!(text, "0 qo{LITE_QUEUE_ID}%{offset} {count}");
+        texts.push(format!("0 qo{LITE_QUEUE_ID}%{offset} {count}"));
     }
 }
 

@@ -1,7 +1,7 @@
 //! One attempt of a pop. It takes as many messages as there are and as fit, from each queue that it
 //! may read.
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use bytestring::ByteString;
 use skua_protocol::memory::RESPONSE_LEN_SOFT_MAX;
 use skua_protocol::names::RETRY_PREFIX;
@@ -100,11 +100,7 @@ impl PopAttempt {
         };
         let body = match <[Bytes; 1]>::try_from(self.bodies) {
             Ok([body]) => body,
-            Err(bodies) => {
-                let mut all = BytesMut::with_capacity(bodies.iter().map(Bytes::len).sum());
-                bodies.iter().for_each(|body| all.extend_from_slice(body));
-                all.freeze()
-            }
+            Err(bodies) => bodies.concat().into(),
         };
         let answer = Command::response(code).with_header(&header).with_remark(remark.name());
         answer.with_body(body)

@@ -7,6 +7,7 @@ use super::waits;
 use crate::error::RequestError;
 
 /// A message's properties, and what they ask for.
+#[derive(Default)]
 pub(super) struct IncomingMessage<'a> {
     pub properties: Vec<u8>,
     pub unique_id: Option<&'a str>,
@@ -39,16 +40,8 @@ impl<'a> IncomingMessage<'a> {
     pub(crate) fn read(given: &'a str, dead_letter: bool) -> Result<Self, RequestError> {
         let mut message = Self {
             properties: Vec::with_capacity(given.len() + RESERVED_PROPERTY_BYTES),
-            unique_id: None,
-            delay_level: 0,
             waits: true,
-            half: false,
-            timer: false,
-            inner_num: false,
-            has_keys: false,
-            wants_reply: false,
-            lite_topic: None,
-            priority: None,
+            ..Self::default()
         };
         let (mut reserved, mut has_level_or_group) = (false, false);
         for (name, value) in properties::pairs_of_text(given) {
