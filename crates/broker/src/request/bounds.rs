@@ -3,7 +3,7 @@
 //! A queue has one end, [`end_of`], which includes held messages. No answer names an earlier end, or says
 //! that there is no message before it. Such a request waits, or fails with [`QueueUnavailable`].
 
-use skua_protocol::Millis;
+use skua_protocol::{Millis, QueueId};
 use skua_store::{BoundaryType, ReadResult, ReadStatus};
 use skua_tiered::PendingRead;
 
@@ -11,6 +11,8 @@ use crate::broker::Broker;
 use crate::broker::messages::MessageReader;
 use crate::error::QueueUnavailable;
 use crate::held::HoldReason;
+use crate::lite::clients::BrokerView;
+use crate::lite::{self, LITE_QUEUE_ID};
 
 /// The pause of a long poll after a failed read, because no event ends that failure.
 pub(crate) const READ_RETRY_DELAY_MS: i64 = 200;
@@ -63,6 +65,27 @@ pub(crate) fn check_read(
         return Err(QueueUnavailable::Held(HoldReason::Slave));
     }
     Ok(())
+}
+
+/// The end of a queue whose last messages wait for a slave; 0 for other queues.
+pub(crate) fn held_end_of(broker: &Broker, topic: &str, queue: i32) -> i64 {
+    let end = end_of(broker, topic, queue).ok();
+    end.filter(|end| *end > high_watermark_of(broker, topic, queue)).unwrap_or(0)
+}
+
+/// Whether messages of a client's lite topics wait for a slave. Such messages have no event yet.
+pub(crate) fn holds_lite_messages(broker: &Broker, client: &str, group: &str) -> bool {
+    let Some(held_from) = broker.store.held_for_slave() else { return false };
+    let config = broker.tables.groups.get(group).filter(|config| lite::is_wildcard(config));
+    if let Some(parent) = config.as_deref().and_then(lite::bound_topic) {
+        let is_subscribed = |queue: &str| lite::parent_of(queue) == Some(parent);
+        return broker.store.count_messages_from(held_from, is_subscribed) > 0;
+    }
+    let queues = broker.lite.read(|clients| clients.queues(client, group)).unwrap_or_default();
+    queues.iter().filter(|queue| broker.store.is_queue_loaded(queue, QueueId(0))).any(|queue| {
+        held_end_of(broker, queue, LITE_QUEUE_ID)
+            > broker.lite_topics().committed(group, queue).max(0)
+    })
 }
 
 /// The end of a queue, for a consumer that will start there.

@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use bytestring::ByteString;
 use skua_protocol::header::DecodeFieldsError;
 use skua_protocol::memory::RESPONSE_LEN_SOFT_MAX;
 use skua_protocol::properties::Properties;
@@ -17,7 +16,7 @@ use skua_protocol::{Command, Millis, ResponseCode};
 use skua_store::{ExtraFilters, ReadLimits, ReadStatus};
 use skua_tiered::PendingRead;
 
-use super::bounds::{check_read, high_watermark_of, min_of};
+use super::bounds::{check_read, held_end_of, high_watermark_of, holds_lite_messages, min_of};
 use super::context::{HandlerOutcome, HandlerResult, RequestContext, check_kept};
 use super::fetching;
 use super::pop::{check_topic_and_group, has_messages, park_in, poll_deadline, retry_topics};
@@ -28,6 +27,7 @@ use crate::client::sender;
 use crate::error::{QueueUnavailable, RequestError};
 use crate::filter::MessageFilter;
 use crate::group_queue::GroupQueue;
+use crate::held::HoldReason;
 use crate::lite::clients::BrokerView;
 use crate::long_poll::WakeReason;
 use crate::pop::record::is_retried_for;
@@ -73,13 +73,13 @@ fn start(
     let waiting =
         SuspendedNotification { broker: broker.clone(), peer: peer.clone(), header, deadline };
     if waiting.has_messages() {
-        return ServiceOutcome::Reply(answer(true, false));
+        return ServiceOutcome::Reply(waiting.answer(true, false));
     }
     if waiting.header.poll_time <= 0
         || deadline < broker.clock.monotonic(now)
         || broker.is_stopping()
     {
-        return ServiceOutcome::Reply(answer(false, false));
+        return ServiceOutcome::Reply(waiting.answer(false, false));
     }
     waiting.park()
 }
@@ -116,12 +116,34 @@ impl SuspendedNotification {
     }
 
     fn has_messages(&self) -> bool {
-        if let Some(client) = self.lite_client() {
-            return self.has_lite_messages(client);
+        match self.lite_client() {
+            Some(client) => self.has_lite_messages(client),
+            None => self.has_messages_before(high_watermark_of),
         }
-        let attempt_id: &Option<ByteString> = &self.header.attempt_id;
-        let ordered = (self.header.order == Some(true)).then_some(attempt_id);
-        has_messages(&self.broker, self.group_queue(), ordered)
+    }
+
+    fn has_held_messages(&self) -> bool {
+        match self.lite_client() {
+            Some(client) => holds_lite_messages(&self.broker, client, &self.header.consumer_group),
+            None => {
+                self.broker.store.held_for_slave().is_some()
+                    && self.has_messages_before(held_end_of)
+            }
+        }
+    }
+
+    fn has_messages_before(&self, end: fn(&Broker, &str, i32) -> i64) -> bool {
+        let ordered = (self.header.order == Some(true)).then_some(&self.header.attempt_id);
+        has_messages(&self.broker, self.group_queue(), ordered, end)
+    }
+
+    fn answer(&self, has_msg: bool, full: bool) -> Command {
+        let answer = if !has_msg && self.has_held_messages() {
+            RequestError::from(QueueUnavailable::Held(HoldReason::Slave)).answer()
+        } else {
+            Command::success()
+        };
+        answer.with_header(&NotificationResponse { has_msg, polling_full: Some(full) })
     }
 
     fn park(self) -> ServiceOutcome {
@@ -136,22 +158,19 @@ impl SuspendedNotification {
         let wanted = (self.deadline, MessageFilter::All);
         let has_more = || self.has_messages();
         let parked = park_in(&self.broker, polls, &self.peer, key, wanted, has_more);
-        let Some((_, woken)) = parked else { return ServiceOutcome::Reply(answer(false, true)) };
+        let Some((_, woken)) = parked else {
+            return ServiceOutcome::Reply(self.answer(false, true));
+        };
         ServiceOutcome::Later(Box::pin(async move {
             let why = woken.await.unwrap_or(WakeReason::Closed);
             let found = self.has_messages();
             let now = self.broker.clock.monotonic(self.broker.clock.now());
             if found || why != WakeReason::Arrival || self.deadline <= now {
-                return answer(found, !found && why == WakeReason::Evicted);
+                return self.answer(found, !found && why == WakeReason::Evicted);
             }
             fetching::answer_of(self.park()).await
         }))
     }
-}
-
-fn answer(has_msg: bool, full: bool) -> Command {
-    let header = NotificationResponse { has_msg, polling_full: Some(full) };
-    Command::success().with_header(&header)
 }
 
 /// The number of a group's pops that wait for a queue.

@@ -13,7 +13,7 @@ use skua_protocol::service::{Peer, ServiceOutcome};
 use skua_protocol::{Command, Millis, names};
 use tokio::sync::oneshot::{self, Receiver};
 
-use super::bounds::READ_RETRY_DELAY_MS;
+use super::bounds::{READ_RETRY_DELAY_MS, high_watermark_of};
 use super::context::{HandlerOutcome, HandlerResult, RequestContext, check_kept};
 use super::fetching;
 use super::pull::filter::may_filter_by;
@@ -366,9 +366,10 @@ fn park(
 ) -> Result<(PopPollId, Receiver<WakeReason>), PollingFull> {
     let deadline = pop.deadline.unwrap_or_default();
     let wanted = (deadline, pop.filter.clone());
+    let ordered = pop.ordered.then_some(&pop.attempt_id);
     let has_more = || {
         broker.pop.is_recovered()
-            && has_messages(broker, pop.group_queue(), pop.ordered.then_some(&pop.attempt_id))
+            && has_messages(broker, pop.group_queue(), ordered, high_watermark_of)
     };
     park_in(broker, &broker.waiting.pops, peer, pop.group_queue(), wanted, has_more)
         .ok_or(PollingFull)

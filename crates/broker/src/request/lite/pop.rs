@@ -23,6 +23,7 @@ use crate::broker::messages::MessageReader;
 use crate::error::{QueueUnavailable, RequestError};
 use crate::filter::MessageFilter;
 use crate::group_queue::GroupQueue;
+use crate::held::HoldReason;
 use crate::lite::clients::BrokerView;
 use crate::lite::{self, LITE_QUEUE_ID, REVIVE_QUEUE_ID};
 use crate::long_poll::WakeReason;
@@ -30,7 +31,7 @@ use crate::pop::order::{DeliveryCounts, OrderedAckResult, OrderedPop};
 use crate::pop::polls::{ANY_QUEUE_ID, PopPollId};
 use crate::pop::receipt::ReceiptHandle;
 use crate::pop::record::CHECK_POINT_MESSAGES_MAX;
-use crate::request::bounds::{READ_RETRY_DELAY_MS, check_read};
+use crate::request::bounds::{READ_RETRY_DELAY_MS, check_read, holds_lite_messages};
 use crate::request::context::{HandlerOutcome, RequestContext, check_kept};
 use crate::request::fetching;
 use crate::request::pop::{
@@ -86,9 +87,21 @@ impl LitePopAttempt {
             || self.bodies.iter().map(Bytes::len).sum::<usize>() >= RESPONSE_LEN_SOFT_MAX
     }
 
-    fn answer(self, pop: &LitePopRequest, empty: ResponseCode, now: Millis) -> Command {
+    fn answer(
+        self,
+        broker: &Broker,
+        pop: &LitePopRequest,
+        empty: ResponseCode,
+        now: Millis,
+    ) -> Command {
         self.fetch.into_iter().for_each(PendingRead::start);
-        if let Some(cause) = self.unavailable.filter(|_| self.messages == 0) {
+        let held = || {
+            holds_lite_messages(broker, &pop.client, pop.group())
+                .then_some(QueueUnavailable::Held(HoldReason::Slave))
+        };
+        if self.messages == 0
+            && let Some(cause) = self.unavailable.or_else(held)
+        {
             return RequestError::from(cause)
                 .answer()
                 .with_header(&PopLiteMessageResponse::default());
@@ -180,8 +193,9 @@ fn start(
     now: Millis,
 ) -> ServiceOutcome {
     let first = attempt(&broker, &pop, now);
-    let answer =
-        |attempt: LitePopAttempt, empty| ServiceOutcome::Reply(attempt.answer(&pop, empty, now));
+    let answer = |attempt: LitePopAttempt, empty| {
+        ServiceOutcome::Reply(attempt.answer(&broker, &pop, empty, now))
+    };
     let Some(deadline) = pop.deadline.filter(|_| first.messages == 0) else {
         return answer(first, ResponseCode::PollingTimeout);
     };
@@ -227,18 +241,23 @@ async fn wait(
         };
         let now = broker.clock.now();
         if why == WakeReason::Closed {
-            return LitePopAttempt::default().answer(&pop, ResponseCode::PollingTimeout, now);
+            return LitePopAttempt::default().answer(
+                &broker,
+                &pop,
+                ResponseCode::PollingTimeout,
+                now,
+            );
         }
         // The message that woke the pop is new, so it is still in memory.
         let mut last = attempt(&broker, &pop, now);
         drop(pins.take());
         if last.messages == 0 && why == WakeReason::Evicted {
-            return last.answer(&pop, ResponseCode::PollingFull, now);
+            return last.answer(&broker, &pop, ResponseCode::PollingFull, now);
         }
         let over = matches!(why, WakeReason::Timeout | WakeReason::Shutdown)
             || deadline <= broker.clock.monotonic(now);
         if last.messages > 0 || over {
-            return last.answer(&pop, ResponseCode::PollingTimeout, now);
+            return last.answer(&broker, &pop, ResponseCode::PollingTimeout, now);
         }
         if let Some(fetch) = last.fetch.take() {
             match fetching::for_poll(&broker, fetch, Some(deadline)).await {
@@ -258,7 +277,7 @@ async fn wait(
         }
         parked = park(&broker, &peer, &pop, deadline);
         if parked.is_none() {
-            return last.answer(&pop, ResponseCode::PollingFull, now);
+            return last.answer(&broker, &pop, ResponseCode::PollingFull, now);
         }
     }
 }

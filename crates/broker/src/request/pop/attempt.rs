@@ -502,10 +502,12 @@ fn offset_of(broker: &Broker, key: GroupQueue<&str>, init_mode: i32) -> i64 {
 }
 
 /// Whether a pop of the group may find a message in a queue, in all queues, or in the retry topics.
+/// Messages count up to the offset that `end` gives for their queue.
 pub(crate) fn has_messages(
     broker: &Broker,
     GroupQueue { topic, group, queue }: GroupQueue<&str>,
     ordered: Option<&Option<ByteString>>,
+    end: fn(&Broker, &str, i32) -> i64,
 ) -> bool {
     let now = broker.clock.now();
     let in_queue = |topic: &str, queue: i32| {
@@ -516,7 +518,7 @@ pub(crate) fn has_messages(
             return false;
         }
         let offset = offset_of(broker, key, CONSUME_INIT_MODE_MIN);
-        high_watermark_of(broker, topic, queue) > offset && !is_full(broker, key)
+        end(broker, topic, queue) > offset && !is_full(broker, key)
     };
     let in_topic = |topic: &Topic| {
         let queues = topic.config.read_queue_nums.get();

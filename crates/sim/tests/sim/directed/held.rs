@@ -1,12 +1,14 @@
 //! Messages that a broker cannot deliver yet must not look absent.
 
+use serde_json::json;
 use skua_broker::HoldReason;
 use skua_protocol::RequestCode as Code;
 use skua_protocol::ResponseCode::{
-    FlushSlaveTimeout, PullNotFound, PullRetryImmediately, ServiceNotAvailable, SlaveNotAvailable,
+    FlushSlaveTimeout, PollingTimeout, PullNotFound, PullRetryImmediately, ServiceNotAvailable,
+    SlaveNotAvailable, Success,
 };
 use skua_protocol::names::{HELD_FOR_PAUSE_KEY, HELD_FOR_SLAVE_KEY};
-use skua_sim::scenario::{Server, pull, request, scenario};
+use skua_sim::scenario::{Server, message, pull, request, scenario};
 
 use super::TOPIC;
 
@@ -70,6 +72,13 @@ fn messages_that_wait_for_a_missing_or_silent_slave_count() {
             assert_eq!(master.max_offset(TOPIC), Some(5));
             assert_eq!(master.code(pull(TOPIC, 0, 5)), PullNotFound);
             assert_eq!(pop_code(&master, sim.now().0), ServiceNotAvailable as i32);
+            for wait_ms in [0, 1000] {
+                let fields = format!("pollTime={wait_ms} bornTime={}", sim.now().0);
+                assert_eq!(
+                    ask(&master, Code::Notification, &fields).code,
+                    ServiceNotAvailable as i32
+                );
+            }
             assert_eq!(
                 ask(&master, Code::PeekMessage, "maxMsgNums=1").code,
                 ServiceNotAvailable as i32
@@ -85,6 +94,55 @@ fn messages_that_wait_for_a_missing_or_silent_slave_count() {
             assert!(
                 master.table(Code::GetBrokerRuntimeInfo)["table"][HELD_FOR_SLAVE_KEY].is_null()
             );
+        });
+    }
+}
+
+#[test]
+fn messages_of_lite_topics_that_wait_for_a_slave_count() {
+    for (by_events, is_wildcard) in [(true, false), (false, false), (true, true)] {
+        scenario(|sim| {
+            let settings =
+                format!("enableLmq=true enableMultiDispatch=true enableLiteEventMode={by_events}");
+            let [master, slave] = sim.pair("SYNC_MASTER", &settings);
+            let topic = "topic=parent defaultTopic=TBW102 readQueueNums=1 writeQueueNums=1 perm=6 \
+                         topicFilterType=SINGLE_TAG order=false attributes=+message.type=LITE";
+            master.must(request(Code::UpdateAndCreateTopic, topic));
+            let mut group =
+                json!({ "groupName": "lite", "attributes": { "+lite.bind.topic": "parent" } });
+            if is_wildcard {
+                group["attributes"]["+lite.sub.wildcard"] = "true".into();
+            }
+            master.must(
+                request(Code::UpdateAndCreateSubscriptionGroup, "").with_body(group.to_string()),
+            );
+            let entry = json!({ "action": "COMPLETE_ADD", "clientId": "c", "group": "lite",
+                "topic": "parent", "liteTopicSet": ["own"], "version": 1 });
+            let body = json!({ "subscriptionSet": [entry] }).to_string();
+            master.must(request(Code::LiteSubscriptionCtl, "").with_body(body));
+            let codes = |wait_ms: i64| {
+                let fields = format!(
+                    "clientId=c consumerGroup=lite topic=parent queueId=-1 isLiteConsumer=true \
+                     maxMsgNum=9 invisibleTime=60000 pollTime={wait_ms} bornTime=0"
+                );
+                [Code::Notification, Code::PopLiteMessage]
+                    .map(|code| master.code(request(code, &fields)))
+            };
+            slave.stop();
+            sim.until("the slave gone", || !master.is_followed());
+            if !is_wildcard {
+                master.call(message("parent", 0, "held", "__LITE_TOPIC=other"));
+            }
+            assert_eq!(codes(0), [Success, PollingTimeout]);
+            assert_eq!(
+                master.code(message("parent", 0, "held", "__LITE_TOPIC=own")),
+                SlaveNotAvailable
+            );
+            for wait_ms in [0, 1000] {
+                assert_eq!(codes(wait_ms), [ServiceNotAvailable; 2]);
+            }
+            slave.start();
+            sim.until("the message", || codes(0) == [Success; 2]);
         });
     }
 }
