@@ -2,12 +2,16 @@
 //! one name, and the work of a slave whose master is dead.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use skua_broker::{Broker, PeerReplicas, Role};
+use skua_protocol::body::BrokerMemberGroupResponse;
+use skua_protocol::names::MASTER_ID;
 use skua_protocol::request::{BrokerHeartbeat, ExchangeBrokerHaInfo};
+use skua_protocol::sync::lock;
+use skua_protocol::{Command, Millis, json};
 use tokio::sync::{oneshot, watch};
 
 use crate::name_servers::NameServers;
@@ -19,6 +23,11 @@ use crate::runtime::{RpcClient, Runtime, Task};
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Longest wait for a list of members.
 const RPC_TIMEOUT_MS: u64 = 1_000;
+/// The field of a heartbeat that asks for the list of members. RocketMQ's name servers ignore it.
+const WITH_MEMBERS_FIELD: &str = "withMembers";
+
+/// The addresses of the brokers of one name, by broker id.
+type Members = BTreeMap<i64, String>;
 
 pub(crate) struct ActingMasterTasks {
     talk: Task,
@@ -46,6 +55,7 @@ impl ActingMasterTasks {
             broker: broker.clone(),
             namesrvs: namesrvs.clone(),
             client: client.clone(),
+            heartbeat_answers: Mutex::default(),
         };
         let talk = runtime.spawn(async move {
             tokio::join!(calls.heartbeats(), calls.rounds(has_log, online));
@@ -92,28 +102,59 @@ struct ActingMasterClient {
     broker: Arc<Broker>,
     namesrvs: NameServers,
     client: RpcClient,
+    /// The list in each name server's answer to the last heartbeat, and the time of that heartbeat.
+    heartbeat_answers: Mutex<BTreeMap<String, (Millis, Members)>>,
 }
 
 impl ActingMasterClient {
     async fn heartbeats(&self) {
         let runtime = &self.runtime;
         let own = self.broker.unregistration();
-        let beat = BrokerHeartbeat {
+        let mut beat = Command::request(&BrokerHeartbeat {
             cluster_name: own.cluster_name,
             broker_name: own.broker_name,
             broker_addr: own.broker_addr,
             ..BrokerHeartbeat::default()
-        };
+        });
+        beat.fields.set(WITH_MEMBERS_FIELD, "true");
         let settings = self.broker.current_settings();
         let limit_ms = settings.broker.send_heartbeat_timeout_millis.unsigned_abs().into();
         loop {
             let addrs = self.namesrvs.now();
-            let beats = addrs.iter().map(|addr| self.client.request(addr, &beat, limit_ms));
+            let beats = addrs.iter().map(|addr| self.heartbeat(addr, beat.clone(), limit_ms));
             tokio::join!(
                 join_all(beats),
                 runtime.sleep(millis(settings.broker.broker_heartbeat_interval))
             );
         }
+    }
+
+    async fn heartbeat(&self, addr: &str, beat: Command, limit_ms: u64) {
+        let sent_at = self.runtime.monotonic();
+        let body = self
+            .client
+            .call(addr, beat, limit_ms)
+            .await
+            .map(|answer| answer.body)
+            .unwrap_or_default();
+        let mut answers = lock(&self.heartbeat_answers);
+        match json::from_slice::<BrokerMemberGroupResponse>(&body) {
+            Ok(list) => {
+                answers.insert(addr.to_owned(), (sent_at, list.broker_member_group.broker_addrs))
+            }
+            Err(_) => answers.remove(addr),
+        };
+    }
+
+    /// The list from a recent heartbeat, while this broker and its master are alive. The decision to act
+    /// for a master needs a new list.
+    fn members_from_heartbeat(&self, addr: &str, own_id: i64) -> Option<Members> {
+        let period_ms =
+            i64::from(self.broker.current_settings().broker.sync_broker_member_group_period);
+        let (sent_at, members) = lock(&self.heartbeat_answers).get(addr)?.clone();
+        let is_recent = self.runtime.monotonic().since(sent_at) <= 2 * period_ms;
+        let has_master = members.contains_key(&MASTER_ID) && !self.broker.lacks_master();
+        (is_recent && has_master && members.contains_key(&own_id)).then_some(members)
     }
 
     async fn rounds(&self, has_log: watch::Receiver<bool>, online: watch::Sender<bool>) {
@@ -149,11 +190,15 @@ impl ActingMasterClient {
     }
 
     /// The brokers of this name that any name server knows; `None` if no name server answers.
-    async fn members(&self, is_online: bool) -> Option<BTreeMap<i64, String>> {
-        let own = self.broker.unregistration();
+    async fn members(&self, is_online: bool) -> Option<Members> {
+        let own = &self.broker.unregistration();
         let addrs = self.namesrvs.now();
-        let calls = addrs.iter().map(|addr| {
+        let calls = addrs.iter().map(|addr| async move {
+            if is_online && let Some(members) = self.members_from_heartbeat(addr, own.broker_id) {
+                return Ok(members);
+            }
             members_at(&self.client, addr, &own.cluster_name, &own.broker_name, RPC_TIMEOUT_MS)
+                .await
         });
         let mut all: Option<BTreeMap<_, _>> = None;
         for listed in join_all(calls).await.into_iter().flatten() {
@@ -166,7 +211,7 @@ impl ActingMasterClient {
     }
 
     /// Tells the slaves where this master is. They then follow it and send their consumer offsets.
-    async fn invite(&self, listed: &BTreeMap<i64, String>) {
+    async fn invite(&self, listed: &Members) {
         let here = ExchangeBrokerHaInfo {
             master_ha_address: Some(self.broker.ha_address().into()),
             master_address: self.broker.master_address().map(Into::into),

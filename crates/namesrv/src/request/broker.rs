@@ -225,10 +225,21 @@ pub(crate) fn query_data_version(
     })
 }
 
-pub(crate) fn heartbeat(namesrv: &Namesrv, request: &Command, now: Millis) -> HandlerResult {
+/// The field of a heartbeat that asks for the answer of [`member_group`]. RocketMQ ignores it.
+const WITH_MEMBERS_FIELD: &str = "withMembers";
+
+pub(crate) fn heartbeat(
+    network: ClientNetwork,
+    namesrv: &Namesrv,
+    request: &Command,
+    now: Millis,
+) -> HandlerResult {
     let BrokerHeartbeat { cluster_name, broker_name, broker_addr, .. } = request.header()?;
     if !namesrv.state().routes.refresh(&cluster_name, &broker_name, &broker_addr, now) {
         tracing::debug!(%broker_name, %broker_addr, "heartbeat of a broker that is not registered");
+    }
+    if request.fields.get(WITH_MEMBERS_FIELD).is_some() {
+        return member_group(network, namesrv, request);
     }
     Ok(Command::success())
 }

@@ -53,7 +53,7 @@ served! {
     QueryDataVersion => {
         |call| reply(broker::query_data_version(&call.namesrv, &call.request, call.now))
     },
-    BrokerHeartbeat => |call| reply(broker::heartbeat(&call.namesrv, &call.request, call.now)),
+    BrokerHeartbeat => |call| reply(broker::heartbeat(call.network(), &call.namesrv, &call.request, call.now)),
     GetBrokerMemberGroup => |call| reply(broker::member_group(call.network(), &call.namesrv, &call.request)),
     GetKnownBrokers => |call| reply(broker::known(&call.namesrv, call.now)),
     ForgetBroker => |call| {

@@ -39,15 +39,9 @@ fn idle_replicas_send_only_registrations_and_heartbeats() {
     }
     scenario(|sim| assert_only_registrations(sim, &sim.raft_group(3, "").leader(), 3, &[]));
     scenario(|sim| assert_only_registrations(sim, &sim.controlled(2, "").wait_in_sync(2), 2, &[]));
-    // As in RocketMQ, the list of members tells such a slave that its master has stopped its heartbeats.
     scenario(|sim| {
         let [master, _] = sim.pair("ASYNC_MASTER", "enableSlaveActingMaster=true");
-        assert_only_registrations(
-            sim,
-            &master,
-            2,
-            &[Code::BrokerHeartbeat, Code::GetBrokerMemberGroup],
-        );
+        assert_only_registrations(sim, &master, 2, &[Code::BrokerHeartbeat]);
     });
 }
 
