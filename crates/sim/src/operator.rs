@@ -120,6 +120,7 @@ impl Operator {
                     )));
                     let _ = machine.host.disk.write_whole(REFILL_MARKER.as_ref(), b"");
                 }
+                self.correct_members(machine);
                 if let Some(why) = machine.refusal.take() {
                     // With wrong clocks, the earlier of two promotions can have the later epoch.
                     if why.contains("`echo restored")
@@ -158,6 +159,20 @@ impl Operator {
                 first.keep_down(second.keep_down(steps)).await;
                 self.is_busy.set(false);
             }
+        }
+    }
+
+    /// Ends the wait of a pair's master for a slave that exists only in a damaged file.
+    fn correct_members(&self, machine: &Rc<Machine>) {
+        let (disk, path) = (&machine.host.disk, "/store/members".as_ref());
+        let waits = machine.key("brokerRole").is_some_and(|role| role != "SLAVE")
+            && machine.running().is_some_and(|it| it.broker.role() == Role::Neither(MASTER_ID));
+        let Some(Ok(Some(text))) = waits.then(|| disk.read_text(path)) else { return };
+        let brokers = self.cluster.servers.brokers();
+        if !text.lines().all(|line| brokers.iter().any(|it| it.addr().to_string() == line)) {
+            machine.crash(CrashKind::Process);
+            let _ = disk.write_whole(path, b"");
+            machine.start();
         }
     }
 

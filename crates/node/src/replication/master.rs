@@ -157,6 +157,9 @@ async fn serve(
     };
     let ended = run(&shared, to, stream, (addr, local), permit).await;
     shared.broker.slaves_changed();
+    // After a power cut, this slave may not be there to give its records back.
+    let flushed = shared.store.flushed(shared.store.appended());
+    runtime.detach(async move { drop(flushed.await) });
     if to == AllowedPeer::Master {
         shared.master_asked.notify_waiters();
     }
