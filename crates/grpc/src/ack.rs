@@ -31,7 +31,7 @@ impl Endpoint {
         first: &str,
         lite_topic: Option<String>,
     ) -> Result<InFlightMessage, GrpcError> {
-        let in_flight = client.in_flight(first);
+        let in_flight = client.end_renewals(first);
         // The Java client does not name the lite topic when it changes the invisible time.
         let lite_topic = lite_topic.or_else(|| in_flight.as_ref()?.lite_topic.clone());
         let handle = in_flight
@@ -47,8 +47,15 @@ impl Endpoint {
         }
         let now = self.runtime.now();
         let (group, topic) = (group.to_owned(), topic.to_owned());
-        let in_flight =
-            InFlightMessage { group, topic, handle, lite_topic, until: now, answer: None };
+        let in_flight = InFlightMessage {
+            group,
+            topic,
+            handle,
+            lite_topic,
+            until: now,
+            has_result: true,
+            answer: None,
+        };
         let since = now.0.saturating_sub(in_flight.handle.visible_at());
         if since >= 0 && !Box::pin(self.is_renewed(client, &in_flight)).await? {
             return refuse(format!("receipt handle is expired since {since} ms: `{first}`"));

@@ -112,6 +112,8 @@ pub(crate) struct InFlightMessage {
     pub lite_topic: Option<String>,
     /// After this moment its invisible time is not prolonged any more.
     pub until: Millis,
+    /// The client has sent its result. It may never repeat a call that has failed, so renewals end.
+    pub has_result: bool,
     /// The answer that has brought it to a push consumer.
     pub answer: Option<Arc<ReceiveResponse>>,
 }
@@ -410,6 +412,14 @@ impl Client {
         self.state().in_flight.get(first).cloned()
     }
 
+    /// Like [`in_flight`](Self::in_flight), for a call with the client's result for the message.
+    pub(crate) fn end_renewals(&self, first: &str) -> Option<InFlightMessage> {
+        let mut state = self.state();
+        let in_flight = state.in_flight.get_mut(first)?;
+        in_flight.has_result = true;
+        Some(in_flight.clone())
+    }
+
     /// The client has finished a message.
     pub(crate) fn finished(&self, first: &str) {
         if let Some(answer) = self.release(first).and_then(|in_flight| in_flight.answer) {
@@ -446,8 +456,9 @@ impl Client {
         // A burst must not leave a large table behind, because only its entries are counted.
         state.in_flight.shrink_to(4 * len);
         state.unconfirmed.clean();
-        let ends =
-            |it: &InFlightMessage| !it.may_be_lost() && it.handle.visible_at() - now.0 < ahead_ms;
+        let ends = |it: &InFlightMessage| {
+            !it.has_result && !it.may_be_lost() && it.handle.visible_at() - now.0 < ahead_ms
+        };
         let ending = state.in_flight.iter().filter(|(_, in_flight)| ends(in_flight));
         let ending = BTreeMap::from_iter(ending).into_iter();
         ending.map(|(first, in_flight)| (first.clone(), in_flight.handle.broker.clone())).collect()

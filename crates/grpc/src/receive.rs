@@ -385,6 +385,7 @@ impl PopRequest {
             handle,
             lite_topic,
             until,
+            has_result: false,
             answer: self.answer.clone(),
         }
     }

@@ -55,6 +55,7 @@ fn the_settings_of_one_user_leave_memory_for_others() {
         handle: ReceiptHandle::parse(&format!("0 1 60000 0 0 a 0 {offset}")).expect("well-formed"),
         lite_topic: None,
         until: Millis(0),
+        has_result: false,
         answer: Some(answer.clone()),
     };
     // Messages have memory of their own, with room for 1,433 of one user.
@@ -84,4 +85,26 @@ fn a_client_without_a_stream_lives_while_it_calls_or_waits_for_messages() {
     assert!(!is_gone(30));
     drop(receive);
     assert_eq!([40, 41].map(is_gone), [false, true]);
+}
+
+#[test]
+fn renewals_end_with_the_result_of_the_client_also_if_the_broker_refuses_it() {
+    let caller = tests::caller(None);
+    let client = Client::new(&caller, 0, Arc::new(Still), ClientMemory::new(2 << 20));
+    let queue = RequestedQueue { topic: "T".into(), broker: "a".into(), id: 0 };
+    let answer = Arc::new(ReceiveResponse::new(&caller, queue, None));
+    let message = InFlightMessage {
+        group: "G".into(),
+        topic: "T".into(),
+        handle: ReceiptHandle::parse("0 1 60000 0 0 a 0 0").expect("well-formed"),
+        lite_topic: None,
+        until: Millis(i64::MAX),
+        has_result: false,
+        answer: Some(answer.clone()),
+    };
+    assert!(client.hold(&answer, &[message]));
+    let (receipt, _) = client.ending(Millis(55_000), 10_000).remove(0);
+    client.end_renewals(&receipt);
+    assert_eq!(client.ending(Millis(55_000), 10_000), []);
+    assert!(client.in_flight(&receipt).is_some(), "a repeated call needs the newest receipt");
 }
