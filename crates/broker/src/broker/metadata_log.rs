@@ -457,6 +457,9 @@ impl MetadataLog<'_> {
             self.scheduler.wake_to_save_offsets(self.clock.now());
         } else if is_current {
             self.follow_tables(&mut log, 0);
+        } else if let Some((mut whole, _)) = self.read_snapshot(records).and_then(|it| it.whole) {
+            // The files are newer, but no file has the pause.
+            self.tables.pause.apply_logged(&mut whole);
         }
         Ok(log.source == MetadataSource::Log)
     }

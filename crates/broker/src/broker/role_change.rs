@@ -108,6 +108,7 @@ impl Broker {
         // Wait for the timed work to end, because only then its results are noted.
         let _held = hold_masters_work(&self.clock, &self.deletions);
         self.transactions.shutdown(&self.transaction_context(), now);
+        self.tables.pause.save_elapsed();
         self.log_last_progress(now);
         self.stop_appending()
     }
@@ -124,7 +125,6 @@ impl Broker {
     pub(super) fn log_last_progress(&self, now: Millis) {
         self.store.set_timer_delivers(false);
         self.delay.count_confirmed(&self.store, now);
-        self.tables.pause.save_elapsed();
         self.tables.progress.sample(&self.delay, &self.store);
         self.metadata_log().log_tables(now);
     }

@@ -4,8 +4,9 @@
 //! them. For `pauseAfterLossMillis`, no broker gives a queue offset of a new message to a consumer
 //! that pulls. So each such offset that a consumer brings in this time is certainly old.
 //!
-//! Only the time counts in which consumers can reach the broker. A master that hands over or stops logs
-//! that time, and it ends the pause with another record. So no two brokers compare their clocks.
+//! Only the time counts in which consumers can reach the broker. A master that hands over logs that
+//! time, and it ends the pause with another record. So no two brokers compare their clocks. A restart
+//! drops the counted time, because a push consumer can pull again only after its next heartbeat.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -233,6 +233,21 @@ fn the_pause_counts_only_while_consumers_can_come() {
 }
 
 #[test]
+fn a_restart_in_a_pause_leaves_consumers_the_time_for_a_heartbeat() {
+    scenario(|sim| {
+        let broker = sim.broker("");
+        send(&broker, "old", 3);
+        broker.cut_power();
+        broker.start();
+        sim.sleep(20_000);
+        broker.stop();
+        broker.start();
+        sim.sleep(30_000);
+        assert!(broker.inside().broker.is_paused());
+    });
+}
+
+#[test]
 fn a_handover_does_not_begin_the_pause_again() {
     scenario(|sim| {
         let [master, slave] = sim.pair("ASYNC_MASTER", "");
