@@ -61,7 +61,7 @@ fn needless_outage(faults: &Faults<'_>, outage: Interval) -> Option<Violation> {
     limits.into_iter().find_map(|(tolerated, ms)| {
         let ms = ms.filter(|_| tolerated == 0 || can_fail_over(faults, outage))?;
         (outage.0..outage.1 - ms).step_by(STEP_MS).find_map(|from| {
-            let faulty = faulty_servers(faults, Interval(from, from + ms))?;
+            let faulty = faulty_servers(faults, outage.0, Interval(from, from + ms))?;
             let has_successor = faults.config.mode == Mode::Raft
                 || faults
                     .sync_state_sets(Interval(from, from + ms))
@@ -91,7 +91,11 @@ fn can_fail_over(faults: &Faults<'_>, outage: Interval) -> bool {
 }
 
 /// The brokers and controllers that had a fault in this time. `None` if something else can stop all sends.
-fn faulty_servers<'a>(faults: &Faults<'a>, time: Interval) -> Option<BTreeSet<&'a str>> {
+fn faulty_servers<'a>(
+    faults: &Faults<'a>,
+    outage_start: i64,
+    time: Interval,
+) -> Option<BTreeSet<&'a str>> {
     let config = faults.config;
     // A slave finds its master through the name servers, which need the next registration for that.
     let mut recent = faults.during(Interval(time.0 - SETTLE_MS, time.1));
@@ -102,7 +106,7 @@ fn faulty_servers<'a>(faults: &Faults<'a>, time: Interval) -> Option<BTreeSet<&'
     }
     // An `ASYNC_MASTER` does not need its slave, unless the roles are in doubt after another fault.
     // After lost writes, it also waits for the slave.
-    let lately = Interval(time.0 - SETTLE_MS - config.replica_wait_ms, time.1);
+    let lately = Interval(outage_start - SETTLE_MS - config.replica_wait_ms, time.1);
     let is_slave_down = |it: &Fault<'_>| {
         matches!(it.kind, FaultKind::Stopping | FaultKind::Down(_))
             && config.is_broker(it.machine)

@@ -384,7 +384,10 @@ impl<'a> Faults<'a> {
 
     /// The last moment at which a request without an answer can have its effect.
     pub(crate) fn in_flight_until(&self, sent: i64) -> i64 {
-        let delays = self.all.iter().filter(|it| matches!(it.kind, FaultKind::Impaired(_)));
+        // A machine without power drops packets, too.
+        let delays = self.all.iter().filter(|it| {
+            matches!(it.kind, FaultKind::Impaired(_) | FaultKind::Down(ShutdownKind::PowerCut))
+        });
         delays.fold(sent + LATENCY_MS_MAX, |until, Fault { time, .. }| {
             // TCP doubles its pauses, so a connection can stay silent for twice as long as its path.
             let end = time.1 + (time.1 - time.0) + LATENCY_MS_MAX;

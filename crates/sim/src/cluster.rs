@@ -157,6 +157,10 @@ impl Cluster {
                 tiered::commit_starts(&self, &client).await;
             }
         }
+        if plan.has(Feature::FilesExpire) {
+            // The first offsets protect the files, so no power cut may take them.
+            world.sleep(self.config.flush_interval_ms + 500).await;
+        }
         if plan.has(Feature::Prober) {
             world.spawn(OPERATOR_TASK_OWNER, witness::measure_outages(self.clone()));
         }

@@ -1,6 +1,7 @@
 //! Collects the events of a run for the checker.
 
 use std::cell::{Ref, RefCell};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use skua_checker::{Anomaly, Event, EventKind};
@@ -12,11 +13,12 @@ use crate::world::{START_TIME, SimExecutor};
 pub struct History {
     world: SimExecutor,
     events: Rc<RefCell<Vec<Event>>>,
+    slaves: Rc<RefCell<BTreeSet<String>>>,
 }
 
 impl History {
     pub fn new(world: &SimExecutor) -> Self {
-        Self { world: world.clone(), events: Rc::default() }
+        Self { world: world.clone(), events: Rc::default(), slaves: Rc::default() }
     }
 
     /// Milliseconds since the start of the history.
@@ -25,6 +27,14 @@ impl History {
     }
 
     pub(crate) fn note(&self, what: EventKind) {
+        if let EventKind::RoleSaved { machine, is_master } = &what {
+            let mut slaves = self.slaves.borrow_mut();
+            if *is_master {
+                slaves.remove(machine)
+            } else {
+                slaves.insert(machine.clone())
+            };
+        }
         let event = Event { at: self.now(), what };
         crate::logs::record_event(&event);
         self.events.borrow_mut().push(event);
@@ -33,6 +43,11 @@ impl History {
     /// Records something that no fault allows.
     pub(crate) fn report(&self, anomaly: Anomaly, details: impl Into<String>) {
         self.note(EventKind::Observed { anomaly, details: details.into() });
+    }
+
+    /// True if the last saved file of this broker of a pair says `SLAVE`.
+    pub(crate) fn is_slave(&self, broker: &str) -> bool {
+        self.slaves.borrow().contains(broker)
     }
 
     pub fn events(&self) -> Ref<'_, Vec<Event>> {

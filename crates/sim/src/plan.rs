@@ -634,7 +634,11 @@ impl SimulationPlan {
         if self.fault_ms_max > 25_000 || self.faults.iter().any(hits_deletions) {
             self.remove(Feature::ShortLivedTopic);
         }
-        if self.has(Feature::ExpiredStart) {
+        if self.tables.contains(&MetadataTable::Users) {
+            // Brokers relay only signed replies, and the simulated transport signs nothing.
+            self.remove(Feature::Replies);
+        }
+        if self.has(Feature::ExpiredStart) || self.has(Feature::FilesExpire) {
             self.remove(Feature::FaultsFromStart);
         }
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use skua_checker::Anomaly::{self, *};
 use skua_checker::{Event, EventKind, Operation, Violation};
-use skua_sim::plan::{ConsumeMode, Fault, SimulationPlan};
+use skua_sim::plan::{BrokerTopology, ConsumeMode, Fault, SimulationPlan};
 use skua_sim::run::{RunOutcome, run};
 
 /// The most schedules with which the plan of a known fault is run.
@@ -104,10 +104,24 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         },
     },
     KnownFault {
-        name: "a proxy stores one send at two brokers",
+        name: "a proxy stores one send twice",
         seed: Some(408356),
         anomalies: &[DuplicateWrite],
-        matches: |it| it.says("{0/") && it.says(", 1/"),
+        matches: |it| {
+            let has_lost_answer = it.plan.brokers == BrokerTopology::Proxied
+                && it.says("(Plain)")
+                && it.has(35_000, 0, |what| matches!(what, EventKind::WentDown { .. }));
+            has_lost_answer || it.says("{0/") && it.says(", 1/")
+        },
+    },
+    KnownFault {
+        name: "retries from the object store push each other out of the cache",
+        seed: None,
+        anomalies: &[SkippedMessage],
+        matches: |it| {
+            let text = "it is being fetched from the object store";
+            it.logged(-200_000, EVER, text)
+        },
     },
     KnownFault {
         name: "ordered pops go back when a master returns to a slave that has acted",

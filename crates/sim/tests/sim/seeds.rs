@@ -10,6 +10,8 @@
 //! more of their lines, and `LOG=info,skua_sim=trace` all requests. `SHRINK=1` prints a smaller history
 //! that fails in the same way.
 
+use std::collections::BTreeMap;
+
 use skua_sim::plan::SimulationPlan;
 use skua_sim::run::run;
 use skua_sim::shrink::shrink;
@@ -38,11 +40,13 @@ pub(crate) fn search(seeds: u64) {
         has_texts(&plan, &words).then(|| {
             judge(&plan);
             reached.print_new(seed);
+            format!("{:?}", plan.mode())
         })
     });
-    let count = judged.iter().flatten().count();
-    assert!(count > 0, "no plan has {words:?}");
-    println!("{count} histories have run");
+    let mut counts = BTreeMap::<_, u64>::new();
+    judged.into_iter().flatten().for_each(|mode| *counts.entry(mode).or_default() += 1);
+    assert!(!counts.is_empty(), "no plan has {words:?}");
+    println!("these histories have run: {counts:?}");
 }
 
 /// Panics if a guarantee is broken, unless a known fault explains that.
