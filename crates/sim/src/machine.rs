@@ -129,6 +129,7 @@ pub struct Machine {
     damage: RefCell<Vec<FileDamage>>,
     /// The number of faults and operators that keep the server from starting.
     start_blockers: Cell<u32>,
+    next_restart: Cell<Millis>,
     /// The release for the next start.
     pub(crate) release: Cell<Release>,
     /// Why the last start was refused.
@@ -170,6 +171,7 @@ impl Machine {
             full_disk: RefCell::default(),
             damage: RefCell::default(),
             start_blockers: Cell::new(0),
+            next_restart: Cell::default(),
             release: Cell::new(Release::Current),
             refusal: RefCell::default(),
         })
@@ -376,7 +378,7 @@ impl Machine {
             ExitReason::CannotStart(why) if why.contains("cannot start as master") => {
                 self.end(CrashKind::Process, ShutdownKind::Killed);
                 self.refusal.replace(Some(why));
-                self.start_after(self.site.world.paced(5000));
+                self.restart_after(self.site.world.paced(5000));
             }
             ExitReason::CannotStart(why) if !has_bad_disk && !self.damage.borrow().is_empty() => {
                 self.end(CrashKind::Process, ShutdownKind::Killed);
@@ -386,12 +388,12 @@ impl Machine {
                 let files =
                     Vec::from_iter(damage.extract_if(.., |it| it.data() != DamagedData::CommitLog));
                 files.iter().rev().for_each(|file| file.undo(&self.host.disk));
-                self.start_after(1000);
+                self.restart_after(1000);
             }
             // The first start of a store needs its object store.
             ExitReason::CannotStart(why) if why.contains("the object store fails to") => {
                 self.end(CrashKind::Process, ShutdownKind::Killed);
-                self.start_after(1000);
+                self.restart_after(1000);
             }
             ExitReason::CannotStart(why) if !has_bad_disk => {
                 self.end(CrashKind::Process, ShutdownKind::Killed);
@@ -400,7 +402,7 @@ impl Machine {
             }
             ExitReason::CannotStart(_) | ExitReason::Error => {
                 self.end(CrashKind::Process, ShutdownKind::Killed);
-                self.start_after(1000);
+                self.restart_after(1000);
             }
             ExitReason::Stopped { is_clean, starts_again } => {
                 self.end(
@@ -411,6 +413,15 @@ impl Machine {
                     self.start();
                 }
             }
+        }
+    }
+
+    /// A service manager has only one timer, however often an operator starts the server meanwhile.
+    fn restart_after(self: &Rc<Self>, ms: i64) {
+        let now = self.site.world.now();
+        if self.next_restart.get() <= now {
+            self.next_restart.set(now.plus(ms));
+            self.start_after(ms);
         }
     }
 

@@ -150,6 +150,12 @@ impl Client {
             self.history.note(EventKind::AckConfirmed { message, group: group.to_owned() });
         }
     }
+
+    /// Only the answer of a master acknowledges a change, and a route can name an acting slave.
+    fn has_route_to_master(&self) -> bool {
+        let broker = crate::servers::broker_at(self.link.route.master.get().ip());
+        broker.is_some_and(|broker| !self.history.is_slave(&broker))
+    }
 }
 
 /// True if the receipt of a pop names a retry topic.

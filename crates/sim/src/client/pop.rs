@@ -177,7 +177,8 @@ impl PopConsumer {
             }
             // The application has finished, even if the acknowledgement fails.
             client.history.note(EventKind::Consumed { message: id, group: habits.group.clone() });
-            if self.acknowledge(message, &receipt).await {
+            let is_master = client.has_route_to_master();
+            if self.acknowledge(message, &receipt).await && is_master {
                 client.note_ack(&habits.group, id, invisible);
             } else if habits.is_ordered {
                 return;

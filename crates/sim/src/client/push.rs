@@ -19,7 +19,6 @@ use skua_protocol::request::{
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
 
 use super::{Client, HEARTBEAT_INTERVAL_MS, TIMEOUT_MS, light_queue_of};
-use crate::servers::broker_at;
 
 const REBALANCE_INTERVAL_MS: i64 = 20_000;
 const COMMIT_INTERVAL_MS: i64 = 5000;
@@ -168,9 +167,7 @@ impl PushConsumer {
             let (group, queue, sent) =
                 (self.habits.group.clone(), queue.clone(), client.history.now());
             self.client.world.spawn(client.owner, async move {
-                // Only the answer of a master acknowledges a commit, and a route can name an acting slave.
-                let to = broker_at(client.link.route.master.get().ip());
-                let is_master = to.is_some_and(|to| !client.history.is_slave(&to));
+                let is_master = client.has_route_to_master();
                 let answer = client.link.call(request, TIMEOUT_MS).await;
                 if is_master && answer.is_ok_and(|answer| answer.code == 0) {
                     client.history.note(EventKind::CommitConfirmed { group, queue, offset, sent });

@@ -11,6 +11,8 @@
 //! that fails in the same way.
 
 use std::collections::BTreeMap;
+use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::time::Duration;
 
 use skua_sim::plan::SimulationPlan;
 use skua_sim::run::run;
@@ -38,6 +40,7 @@ pub(crate) fn search(seeds: u64) {
     let judged = skua_seeds::each(seeds, |seed| {
         let plan = SimulationPlan::of(seed);
         has_texts(&plan, &words).then(|| {
+            let _watchdog = report_if_slow(seed);
             judge(&plan);
             reached.print_new(seed);
             format!("{:?}", plan.mode())
@@ -47,6 +50,17 @@ pub(crate) fn search(seeds: u64) {
     judged.into_iter().flatten().for_each(|mode| *counts.entry(mode).or_default() += 1);
     assert!(!counts.is_empty(), "no plan has {words:?}");
     println!("these histories have run: {counts:?}");
+}
+
+/// Prints the seed after each minute until the result is dropped, so that a search which hangs names it.
+fn report_if_slow(seed: u64) -> Sender<()> {
+    let (sender, end) = channel();
+    std::thread::spawn(move || {
+        while end.recv_timeout(Duration::from_secs(60)) == Err(RecvTimeoutError::Timeout) {
+            println!("seed {seed} is still running");
+        }
+    });
+    sender
 }
 
 /// Panics if a guarantee is broken, unless a known fault explains that.
