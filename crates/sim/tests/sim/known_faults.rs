@@ -95,6 +95,47 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         matches: |it| it.says("the deletion of") && it.is_near(Operation::Drain),
     },
     KnownFault {
+        name: "a broker that has not started as a slave copies batches into a normal queue",
+        seed: Some(400111),
+        anomalies: &[LostMessage, NoConvergence],
+        matches: |it| {
+            let is_batch = |what: &EventKind| matches!(what, EventKind::Sends { message, topic, .. } if Some(*message) == it.violation.message && topic == "Batches");
+            let signs = ["the log was completed from a slave", "blanks topic=Batches"];
+            (it.has(0, 0, is_batch) || it.says("Batches"))
+                && signs.iter().any(|sign| it.logged(EVER, EVER, sign))
+        },
+    },
+    KnownFault {
+        name: "damage after the last checkpoint counts as a torn tail",
+        seed: None,
+        anomalies: &[NoRecovery],
+        matches: |it| {
+            it.says("the last copy: an intact message is not served")
+                && it.logged(80_000, 0, "tail of the commit log")
+        },
+    },
+    KnownFault {
+        name: "a returning master refuses offsets that its acting slave has confirmed",
+        seed: None,
+        anomalies: &[OffsetRewind],
+        matches: |it| {
+            let is_refusal = |text: &str| {
+                text.contains("the master refuses an offset")
+                    && it
+                        .plan
+                        .groups
+                        .iter()
+                        .any(|group| it.says(&group.name) && text.contains(&group.name))
+            };
+            it.logged(EVER, 0, "this slave acts for its master")
+                && it.has(
+                    40_000,
+                    0,
+                    |what| matches!(what, EventKind::Logged { text, .. } if is_refusal(text)),
+                )
+        },
+    },
+    KnownFault {
         name: "a crash in the first start of a moved store causes a pause",
         seed: Some(249),
         anomalies: &[NeedlessPause],
