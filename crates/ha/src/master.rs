@@ -227,7 +227,10 @@ impl MasterLink {
             self.error = self.read_auto_switch(log, now).err();
             return;
         }
-        self.error = self.read_words(log, now).err();
+        // The handshake of an empty slave may set the error itself, in `tail`.
+        if let Err(error) = self.read_words(log, now) {
+            self.error = Some(error);
+        }
     }
 
     fn read_words(&mut self, log: LogRange, now: Millis) -> Result<(), LinkError> {
