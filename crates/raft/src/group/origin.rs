@@ -87,7 +87,7 @@ impl RaftNode {
         // Entries of another origin could have the same index and term as this leader's.
         let has_entries = log.index.last() > 0;
         if has_entries {
-            log.index.truncate(1)?;
+            skua_protocol::blocking::block_in_place(|| log.index.truncate(1))?;
         }
         log.state.origin = head.origin;
         log.save(true)?;
