@@ -131,12 +131,11 @@ impl RunFacts {
             Some(text) => Vec::from_iter(text.split_whitespace()),
         };
         let earlier = Verdict::ALL.into_iter().find(|it| words.last() == Some(&it.label()));
-        let (&[FORMAT_VERSION, page_cache, identity, flush, _], Some(earlier)) =
-            (&words[..], earlier)
+        let (&[FORMAT_VERSION, page_cache, _, flush, _], Some(earlier)) = (&words[..], earlier)
         else {
             return loss("the store was restored, or the file lastRun is damaged");
         };
-        let is_copy = identity != format!("{:x}", self.identity);
+        let is_copy = self.is_copy();
         if was_stopped && is_copy {
             let verdict = if earlier == Verdict::Complete { Verdict::Copied } else { earlier };
             return no_loss(verdict, "a stop, and the store is a copy");
@@ -156,6 +155,12 @@ impl RunFacts {
         // These two also decide the epoch of a master.
         let stays = matches!(earlier, Verdict::Slave | Verdict::Replaced);
         Judgement { verdict: if stays { earlier } else { Verdict::MayHaveLost }, ..loss(cause) }
+    }
+
+    /// True if `lastRun` exists, but no broker has written it in this folder.
+    pub(crate) fn is_copy(&self) -> bool {
+        let own = format!("{:x}", self.identity);
+        self.record.as_ref().is_some_and(|text| text.split_whitespace().nth(2) != Some(&own))
     }
 }
 

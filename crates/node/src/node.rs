@@ -524,7 +524,9 @@ impl OpenedStore {
         let (mut slaves, mut epochs) = (SlaveFacts::default(), PeerEpochs::default());
         if let Some(set) = self.replica_set.as_ref().filter(|_| role == ConfiguredRole::Master) {
             let noted = self.copies.count();
-            let was_in_pair = noted.is_some() || self.run.judge().verdict == Verdict::Slave;
+            // A copy can be older than the first slave.
+            let may_have_slaves = noted.is_some() || self.run.is_copy();
+            let was_in_pair = may_have_slaves || self.run.judge().verdict == Verdict::Slave;
             let ask_epochs = async {
                 if was_in_pair {
                     PeerEpochs::ask(&self.slaves, &self.copies, set, &[]).await
@@ -532,8 +534,7 @@ impl OpenedStore {
                     PeerEpochs::default()
                 }
             };
-            (slaves, epochs) =
-                tokio::join!(biased; self.slaves.read_facts(store, noted), ask_epochs);
+            (slaves, epochs) = tokio::join!(biased; self.slaves.read_facts(store, noted, may_have_slaves), ask_epochs);
         }
         StartFacts {
             role,

@@ -180,7 +180,9 @@ impl StartPlan {
         let mandate = match verdict {
             Verdict::Replaced => Mandate::Replaced,
             Verdict::Slave => Mandate::Promoted,
-            _ if is_restored && facts.slaves.noted.is_some() => Mandate::Promoted,
+            _ if is_restored && (facts.slaves.noted.is_some() || facts.slaves.answered > 0) => {
+                Mandate::Promoted
+            }
             _ => Mandate::Incumbent,
         };
         Self {

@@ -151,15 +151,20 @@ impl SlaveDiscovery {
         self.runtime.disk().exists(&self.root.join(FILL_MARKER_FILE))
     }
 
-    /// Asks name servers only if the store is empty or has had slaves. The name servers get
+    /// Asks name servers only if the store is empty or may have slaves. The name servers get
     /// [`RPC_TIMEOUT_MS`] to answer, and the slaves the same time again.
-    pub(crate) async fn read_facts(&self, store: &Store, noted: Option<usize>) -> SlaveFacts {
+    pub(crate) async fn read_facts(
+        &self,
+        store: &Store,
+        noted: Option<usize>,
+        may_have_slaves: bool,
+    ) -> SlaveFacts {
         let mut facts =
             SlaveFacts { is_filling: self.is_filling(), noted, ..SlaveFacts::default() };
         if store.appended() == store.min_physical_offset() {
             let (addrs, has_lost) = tokio::join!(self.addresses(), self.has_lost_store());
             facts.are_known = addrs.zip(has_lost).map(|(addrs, lost)| !addrs.is_empty() || lost);
-        } else if facts.noted.is_some() {
+        } else if may_have_slaves {
             let addrs = self.addresses().await.unwrap_or_default();
             let surveys = addrs.iter().map(|addr| survey(&self.client, addr, RPC_TIMEOUT_MS));
             for slave in join_all(surveys).await.iter().flatten() {

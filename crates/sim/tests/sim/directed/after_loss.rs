@@ -186,6 +186,24 @@ fn the_copy_of_a_stopped_store_pauses_only_if_a_slave_has_more() {
 }
 
 #[test]
+fn a_copy_from_before_the_first_slave_is_completed_from_that_slave() {
+    scenario(|sim| {
+        let master = sim.broker("");
+        let mut all = send(&master, "old", 3);
+        master.stop();
+        let copy = master.files("/store");
+        master.start();
+        let _slave = sim.broker("brokerRole=SLAVE brokerId=1");
+        all.extend(send(&master, "new", 3));
+        master.wait_followed();
+        master.stop();
+        master.restore(&copy);
+        master.start();
+        gets(sim, &master, 0, &all);
+    });
+}
+
+#[test]
 fn a_group_waits_for_a_silent_voter_until_an_operator_gives_it_up() {
     scenario(|sim| {
         let group = sim.raft_group(3, "");
