@@ -184,6 +184,22 @@ const KNOWN_FAULTS: &[KnownFault] = &[
                 && it.says("has deadlines, and waits for a sync of /store/commitlog")
         },
     },
+    KnownFault {
+        name: "a master whose disk stalls keeps its role",
+        seed: None,
+        anomalies: &[Unavailable],
+        matches: |it| {
+            it.events.windows(2).any(|pair| match (&pair[0].what, &pair[1].what) {
+                (EventKind::Impaired { machine, ms, .. }, EventKind::Note(text)) => {
+                    text.starts_with("only syncs below")
+                        && it.says(machine)
+                        && pair[0].at < it.violation.at + 5000
+                        && it.violation.at < pair[0].at + ms
+                }
+                _ => false,
+            })
+        },
+    },
 ];
 
 /// A violation, with its history.
