@@ -107,7 +107,12 @@ impl Operator {
                 let link = machine.running().and_then(|running| running.broker.link_to_master());
                 let error = link.and_then(|link| link.error).unwrap_or_default();
                 if error.contains("no record in common")
-                    && self.cluster.plan.faults.contains(&Fault::CopyRestored)
+                    && self
+                        .cluster
+                        .plan
+                        .faults
+                        .iter()
+                        .any(|it| matches!(it, Fault::CopyRestored | Fault::PromotedByHand))
                 {
                     assert!(error.contains("`skua store set-aside`"), "no way out in: {error}");
                     machine.lose_store();

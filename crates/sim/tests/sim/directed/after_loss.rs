@@ -308,6 +308,8 @@ fn a_replaced_master_serves_again_only_as_its_error_says() {
             old.launch();
             assert!(old.refusal().contains("this master was replaced"));
             assert_eq!(new.send(TOPIC), Success);
+            // In this time, the service manager's restart after the refusal of `new` has passed.
+            old.refusal();
             new.stop();
             assert!(old.refusal().contains("echo restored > /store/lastRun"));
             if keeps_running {
