@@ -96,7 +96,7 @@ const KNOWN_FAULTS: &[KnownFault] = &[
     },
     KnownFault {
         name: "a broker that has not started as a slave copies batches into a normal queue",
-        seed: Some(400111),
+        seed: Some(6000000400111),
         anomalies: &[LostMessage, NoConvergence],
         matches: |it| {
             let is_batch = |what: &EventKind| matches!(what, EventKind::Sends { message, topic, .. } if Some(*message) == it.violation.message && topic == "Batches");
