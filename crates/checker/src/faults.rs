@@ -370,10 +370,13 @@ impl<'a> Faults<'a> {
         let EventKind::StaleMasterRan { machine, since, had_successor } = what else { return None };
         let questions = Interval(since + 1, at.min(since + SLAVE_QUERY_TIMEOUT_MS));
         let hides_successor = |fault: &Fault<'_>| match fault.kind {
+            // The old master asks its successor directly, and neither writes for that.
+            _ if !self.config.is_broker(fault.machine) => false,
+            FaultKind::Impaired(Impairment::DiskFull | Impairment::SyncFailure) => false,
             FaultKind::Impaired(_) => true,
             // A refused start also ends the process.
             _ if fault.machine == machine && questions.1 == at => false,
-            FaultKind::Stopping | FaultKind::Down(_) => self.config.is_broker(fault.machine),
+            FaultKind::Stopping | FaultKind::Down(_) => true,
             _ => false,
         };
         let is_unaware = !had_successor || self.during(questions).any(hides_successor);
