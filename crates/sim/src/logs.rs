@@ -24,7 +24,9 @@ const PAUSE_LINE: &str = "get newer messages only after a pause";
 /// The lines that a history gets.
 static HISTORY_FILTER: LazyLock<Targets> = LazyLock::new(|| {
     let filter = std::env::var("LOG").unwrap_or_else(|_| "warn".to_owned());
-    filter.parse().expect("LOG is a filter, such as info,skua_raft=debug")
+    let filter: Targets = filter.parse().expect("LOG is a filter, such as info,skua_raft=debug");
+    // A history also shows which broker ends a pause.
+    filter.with_target("skua_broker::tables::pause", Level::INFO)
 });
 
 /// The host that has written a line, and the text. The start and the end of a process have no host.

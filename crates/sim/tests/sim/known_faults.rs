@@ -115,25 +115,10 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         },
     },
     KnownFault {
-        name: "a returning master refuses offsets that its acting slave has confirmed",
+        name: "a returning master goes on with a pause that its slave has ended",
         seed: None,
         anomalies: &[OffsetRewind],
-        matches: |it| {
-            let is_refusal = |text: &str| {
-                text.contains("the master refuses an offset")
-                    && it
-                        .plan
-                        .groups
-                        .iter()
-                        .any(|group| it.says(&group.name) && text.contains(&group.name))
-            };
-            it.logged(EVER, 0, "this slave acts for its master")
-                && it.has(
-                    40_000,
-                    0,
-                    |what| matches!(what, EventKind::Logged { text, .. } if is_refusal(text)),
-                )
-        },
+        matches: |it| it.says("is sent from") && it.has_only_slave_ended_pause(),
     },
     KnownFault {
         name: "a crash in the first start of a moved store causes a pause",
@@ -226,6 +211,22 @@ impl Evidence<'_> {
             after,
             |what| matches!(what, EventKind::Logged { text, .. } if text.contains(part)),
         )
+    }
+
+    /// True if the slave of a pair has ended a pause, and no master has done so since.
+    fn has_only_slave_ended_pause(&self) -> bool {
+        let mut earlier = self.events.iter().rev().skip_while(|it| it.at > self.violation.at);
+        let last = earlier.find_map(|it| match &it.what {
+            EventKind::Logged { machine, text } if text.contains("loss is over") => Some(machine),
+            _ => None,
+        });
+        let was_master = earlier.find_map(|it| match &it.what {
+            EventKind::RoleSaved { machine, is_master } if Some(machine) == last => {
+                Some(*is_master)
+            }
+            _ => None,
+        });
+        was_master == Some(false)
     }
 
     /// True during this work of the operator, and for a minute after it.
