@@ -264,6 +264,7 @@ impl Broker {
             settings: LiveSettings::new(settings, now),
         };
         let is_from_log = broker.metadata_log().open_tables()?;
+        broker.tables.pause.forget_elapsed();
         let emptied =
             broken.settle(is_from_log, |name| options::config_file(&broker.store, name))?;
         let topics = &broker.tables.topics;

@@ -97,6 +97,11 @@ impl ConsumePause {
         }
     }
 
+    /// Drops the time that a handover has logged before this start.
+    pub(crate) fn forget_elapsed(&self) {
+        lock(&self.state).logged_ms = 0;
+    }
+
     /// Ends a pause that has lasted for `pause_ms`. A slave ends it only for itself.
     pub(crate) fn end_if_due(&self, is_master: bool, pause_ms: u64) {
         let mut state = lock(&self.state);

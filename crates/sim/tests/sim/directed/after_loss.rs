@@ -253,11 +253,14 @@ fn the_pause_counts_only_while_consumers_can_come() {
 #[test]
 fn a_restart_in_a_pause_leaves_consumers_the_time_for_a_heartbeat() {
     scenario(|sim| {
-        let broker = sim.broker("");
-        send(&broker, "old", 3);
-        broker.cut_power();
-        broker.start();
-        sim.sleep(20_000);
+        let [former, broker] = sim.pair("ASYNC_MASTER", "");
+        send(&former, "old", 3);
+        former.cut_power();
+        former.start();
+        former.wait_followed();
+        sim.sleep(10_000);
+        former.switch_to(&broker);
+        sim.sleep(10_000);
         broker.stop();
         broker.start();
         sim.sleep(30_000);
