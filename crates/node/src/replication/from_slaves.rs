@@ -389,7 +389,7 @@ impl LogRecoveryFromSlaves<'_> {
                 );
             }
             runtime.sleep(POLL_INTERVAL).await;
-            let facts = self.slaves.read_facts(store, None).await;
+            let facts = self.slaves.read_facts(store, None, false).await;
             let lacks = facts.missing_log(self.is_empty(), self.shared.role.last_run.verdict());
             if lacks != Some(MissingLog::Unknown) {
                 // A name server that has lost its disk may not know a slave that has connected here.
