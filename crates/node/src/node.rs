@@ -39,7 +39,9 @@ use crate::role::{Promotion, RoleChanger};
 use crate::role_requests;
 use crate::routes::RouteCache;
 use crate::runtime::{RpcClient, RpcOptions, Runtime, Task, Thread};
-use crate::start_plan::{ConfiguredRole, EpochClaim, FirstStep, StartFacts, StartPlan, StorePlan};
+use crate::start_plan::{
+    ConfiguredRole, EpochClaim, FirstStep, Mandate, StartFacts, StartPlan, StorePlan,
+};
 use crate::switch::MasterSwitch;
 use crate::text::host_and_port;
 use crate::tiered::{self, UploadTask};
@@ -142,8 +144,11 @@ impl BrokerNode {
         }
         let last_run =
             Arc::new(LastRun::new(runtime, &settings, facts.run.page_cache, plan.verdict));
-        // A member of a group first repairs its own files after a loss.
-        if !facts.has_raft_state || plan.has_all_writes {
+        // A member of a group first repairs its own files after a loss. The word `restored` stays until the
+        // promotion, because that can be refused.
+        let is_restored =
+            plan.mandate == Some(Mandate::Promoted) && plan.verdict == Verdict::MayHaveLost;
+        if !is_restored && (!facts.has_raft_state || plan.has_all_writes) {
             last_run.record();
         }
 

@@ -20,6 +20,8 @@ use skua_remoting::{CallError, ServerCheck};
 use skua_store::Store;
 
 use crate::peer_auth::PeerAuth;
+use crate::replication::from_slaves::SlaveDiscovery;
+use crate::replication::pair_epoch::PeerEpochs;
 use crate::runtime::{RpcClient, Runtime};
 
 /// The file in the store's root. It has the id, the word `drawn` or `adopted`, and a CRC of both.
@@ -105,16 +107,21 @@ impl ReplicaSet {
         Ok(())
     }
 
-    /// The epoch in the log of the broker at `addr`. `None` if it names none, or is of another replica set.
-    pub(crate) async fn epoch_at(
+    /// The epoch in the log of the broker at `addr`, if that broker has this name and this replica set.
+    pub(crate) async fn epochs_at(
         &self,
-        client: &RpcClient,
+        own: &SlaveDiscovery,
         addr: &str,
-    ) -> Result<Option<i64>, CallError> {
+    ) -> Result<PeerEpochs, CallError> {
         const TIMEOUT_MS: u64 = 1_000;
-        let answer = client.call(addr, question(), TIMEOUT_MS).await?;
-        let epoch = answer.fields.get(skua_broker::EPOCH_FIELD).and_then(|it| it.parse().ok());
-        Ok(epoch.filter(|_| self.id().is_some() && id_in(&answer) == self.id()))
+        let answer = own.client.call(addr, question(), TIMEOUT_MS).await?;
+        let is_replica = self.id().is_some()
+            && id_in(&answer) == self.id()
+            && answer.fields.get("brokerName") == Some(&own.broker_name);
+        let epoch = answer.fields.get(skua_broker::EPOCH_FIELD).filter(|_| is_replica);
+        let of_any = epoch.and_then(|it| it.parse().ok());
+        let of_master = of_any.filter(|_| answer.fields.get("isMaster") == Some("true"));
+        Ok(PeerEpochs { of_master, of_any, listed: None })
     }
 
     /// Keeps forwarded requests and copies of tables away from a broker of another replica set.

@@ -120,11 +120,15 @@ impl EpochClaim {
         let own = Some(self.own);
         // The 2 skips a handover whose first record has not come here. The clock orders two promotions
         // that know nothing of each other.
-        let next = own.max(peers.of_any).map(|last| last.saturating_add(2).max(now.0));
+        let next =
+            own.max(peers.of_any).max(peers.listed).map(|last| last.saturating_add(2).max(now.0));
         match self.mandate {
             // The running master may have acknowledged messages which this broker lacks.
             Mandate::Promoted if peers.of_master >= own => Err(OtherMaster::Runs),
             Mandate::Promoted => Ok(next),
+            Mandate::Incumbent if peers.listed > own.max(peers.of_any) => {
+                Err(OtherMaster::IsListed)
+            }
             Mandate::Incumbent if peers.of_any <= own => Ok(None),
             Mandate::Incumbent if peers.of_master <= own && !self.is_logged => Ok(next),
             Mandate::Incumbent | Mandate::Replaced => Err(OtherMaster::IsLater),
@@ -351,7 +355,7 @@ mod tests {
             let plan = plan(Role::Master, words);
             let mandate = plan.mandate.expect("a master");
             let claim = EpochClaim { mandate, own: 5, is_logged: !plan.tables_from_files };
-            let epoch = claim.decide(PeerEpochs { of_master, of_any }, Millis(100));
+            let epoch = claim.decide(PeerEpochs { of_master, of_any, listed: None }, Millis(100));
             assert_eq!(epoch, expected, "{words} {of_master:?} {of_any:?}");
         }
         assert_eq!(plan(Role::Slave, "replaced").mandate, None);

@@ -59,6 +59,7 @@ pub use log_end::{FlushCallback, LogProgressCallback};
 pub use multi_dispatch::{MultiDispatch, is_lmq};
 pub use next_start::{
     LAST_RUN_FILE, USE_FILES_MARKER, has_failed_sync, has_noted_loss, note_possible_loss,
+    note_repair,
 };
 pub use options::{
     CorruptionPolicy, FileSize, FlushOptions, IndexOptions, StoreOptions, TimerOptions,

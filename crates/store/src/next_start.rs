@@ -15,16 +15,23 @@ pub(crate) const DISK_FAILED_FILE: &str = "disk-failed";
 pub(crate) const NO_SYNC_FAILED_TEXT: &[u8] = b"no sync failed\n";
 
 const RESTORED_MARKER_TEXT: &[u8] = b"restored\n";
+const REPAIRED_MARKER_TEXT: &[u8] = b"repaired\n";
 
 /// Makes the next start assume that records are lost. The broker must not be running.
 pub fn note_possible_loss(disk: &dyn Disk, root: &Path) -> DiskResult<()> {
     disk.replace(&root.join(LAST_RUN_FILE), RESTORED_MARKER_TEXT)
 }
 
-/// Whether no broker has started since [`note_possible_loss`].
+/// Like [`note_possible_loss`], but the master of a pair does not count as promoted.
+pub fn note_repair(disk: &dyn Disk, root: &Path) -> DiskResult<()> {
+    disk.replace(&root.join(LAST_RUN_FILE), REPAIRED_MARKER_TEXT)
+}
+
+/// Whether no broker has started since [`note_possible_loss`] or [`note_repair`].
 pub fn has_noted_loss(disk: &dyn Disk, root: &Path) -> bool {
-    disk.read_whole(&root.join(LAST_RUN_FILE))
-        .is_ok_and(|content| content.as_deref() == Some(RESTORED_MARKER_TEXT))
+    disk.read_whole(&root.join(LAST_RUN_FILE)).is_ok_and(|content| {
+        matches!(content.as_deref(), Some(RESTORED_MARKER_TEXT | REPAIRED_MARKER_TEXT))
+    })
 }
 
 /// Whether a sync has failed in the last run. Other failed calls lose no earlier write.

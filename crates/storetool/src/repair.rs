@@ -85,7 +85,7 @@ pub(crate) fn run(
     let found = store.recovered();
     // The next start will not see the crash any more.
     if damage || found.was_killed {
-        skua_store::note_possible_loss(&RealDisk, &root)?;
+        skua_store::note_repair(&RealDisk, &root)?;
     }
     store.close()?;
     let cut = if found.cut > 0 { format!(", {} cut", size(found.cut)) } else { String::new() };

@@ -79,7 +79,8 @@ pub(crate) fn holds_lite_messages(broker: &Broker, client: &str, group: &str) ->
     let config = broker.tables.groups.get(group).filter(|config| lite::is_wildcard(config));
     if let Some(parent) = config.as_deref().and_then(lite::bound_topic) {
         let is_subscribed = |queue: &str| lite::parent_of(queue) == Some(parent);
-        return broker.store.count_messages_from(held_from, is_subscribed) > 0;
+        let count = || broker.store.count_messages_from(held_from, is_subscribed);
+        return skua_protocol::blocking::block_in_place(count) > 0;
     }
     let queues = broker.lite.read(|clients| clients.queues(client, group)).unwrap_or_default();
     queues.iter().filter(|queue| broker.store.is_queue_loaded(queue, QueueId(0))).any(|queue| {

@@ -114,10 +114,10 @@ impl SlaveFacts {
 #[derive(Clone)]
 pub(crate) struct SlaveDiscovery {
     runtime: Runtime,
-    pub(super) client: RpcClient,
+    pub client: RpcClient,
     namesrvs: NameServers,
     cluster: String,
-    broker_name: String,
+    pub broker_name: String,
     /// The address of this broker. Name servers may still list it as a slave.
     own_addr: String,
     root: PathBuf,

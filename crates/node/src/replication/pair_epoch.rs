@@ -26,8 +26,11 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 pub(crate) struct PeerEpochs {
     /// The epoch of a master that answers.
     pub of_master: Option<i64>,
-    /// This includes slaves, and silent masters that a name server lists.
+    /// This includes slaves.
     pub of_any: Option<i64>,
+    /// The epoch of a silent master that a name server lists. It proves nothing, because anybody can
+    /// register with this name.
+    pub listed: Option<i64>,
 }
 
 impl PeerEpochs {
@@ -47,18 +50,19 @@ impl PeerEpochs {
             *is_master || !listed.iter().any(|it| it.1 == *addr && followers.contains(&Some(it.0)))
         });
         let ask = |(addr, is_master): (String, bool)| async move {
-            // The broker's own answer counts first, because it also names the replica set.
-            match set.epoch_at(&slaves.client, &addr).await {
-                Ok(epoch) => (epoch.filter(|_| is_master), epoch),
+            match set.epochs_at(slaves, &addr).await {
                 Err(_) if is_master && set.id().is_some() => {
-                    (None, slaves.listed_epoch(&addr).await)
+                    Self { listed: slaves.listed_epoch(&addr).await, ..Self::default() }
                 }
-                Err(_) => (None, None),
+                answer => answer.unwrap_or_default(),
             }
         };
         let answers = join_all(brokers.into_iter().map(ask)).await;
-        let of_master = answers.iter().filter_map(|it| it.0).max();
-        Self { of_master, of_any: answers.iter().filter_map(|it| it.1).max() }
+        answers.into_iter().fold(Self::default(), |all, one| Self {
+            of_master: all.of_master.max(one.of_master),
+            of_any: all.of_any.max(one.of_any),
+            listed: all.listed.max(one.listed),
+        })
     }
 }
 
@@ -67,6 +71,8 @@ impl PeerEpochs {
 pub(crate) enum OtherMaster {
     Runs,
     IsLater,
+    /// See [`PeerEpochs::listed`]. The broker does not remember this reason.
+    IsListed,
 }
 
 impl OtherMaster {
@@ -79,7 +85,14 @@ impl OtherMaster {
              `echo restored > {}`",
             root.join(skua_store::LAST_RUN_FILE).display()
         );
-        let cause = if self == Self::Runs { RUNS } else { &replaced };
+        let cause = match self {
+            Self::Runs => RUNS,
+            Self::IsLater => &replaced,
+            Self::IsListed => {
+                "a name server says that this master was replaced, but the broker that it \
+                lists does not answer. Find that broker with `skua doctor`"
+            }
+        };
         anyhow::anyhow!("this broker cannot start as master: {cause}")
     }
 
@@ -105,8 +118,9 @@ pub(super) async fn watch(shared: Arc<ReplicationState>) {
         let followers = Vec::from_iter(links.iter().map(|it| it.progress.broker_id));
         let known = peers.addresses();
         if !has_hint && role.broker.is_master() && followers.len() < known.len() {
-            let questions = known.iter().map(|addr| replica_set.epoch_at(&slaves.client, addr));
-            has_hint = join_all(questions).await.into_iter().flatten().any(is_later);
+            let questions = known.iter().map(|addr| replica_set.epochs_at(slaves, addr));
+            has_hint =
+                join_all(questions).await.into_iter().flatten().any(|it| is_later(it.of_any));
         }
         if has_hint
             && peers.count().is_some()

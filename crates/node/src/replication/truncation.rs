@@ -76,8 +76,8 @@ pub(super) async fn cut_back(
         let ReplicationState { broker, replica_set, slaves, epoch_log, .. } = &**shared;
         // That master stops when it hears of this slave's epoch.
         if let Some(master) = broker.master_address().filter(|_| epoch_log.is_none())
-            && let Ok(Some(epoch)) = replica_set.epoch_at(&slaves.client, &master).await
-            && epoch < broker.logged_epoch()
+            && let Ok(epochs) = replica_set.epochs_at(slaves, &master).await
+            && epochs.of_any.is_some_and(|epoch| epoch < broker.logged_epoch())
             && broker.has_tables_from_log()
         {
             return Ok(TruncationPoint::Failed("this slave has records of a later master".into()));

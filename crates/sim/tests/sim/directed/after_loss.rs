@@ -355,8 +355,15 @@ fn a_replaced_master_hears_of_that_from_any_server_that_knows() {
                 sim.wait_same_logs([&new, &slave]);
                 sim.heal_network();
                 others.iter().filter(|it| it.0 != witness).for_each(|it| sim.cut(&old, it.1));
+                if keeps_running && witness == "name server" {
+                    // Anybody can register, so that alone stops no running master.
+                    sim.sleep(40_000);
+                    return assert!(old.inside().broker.is_master());
+                }
                 old.launch();
                 assert!(old.refusal().contains("this master was replaced"), "{witness}");
+                let is_final = old.read_text("/store/lastRun").contains("replaced");
+                assert_eq!(is_final, witness != "name server");
                 assert_eq!(
                     old.logged("this master stops"),
                     usize::from(keeps_running),
