@@ -24,7 +24,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::task::Context;
 use std::time::Duration;
 
-use skua_protocol::properties::INNER_NUM;
+use skua_protocol::properties::{INNER_BASE, INNER_NUM};
 use skua_protocol::record::{FLAG_INNER_BATCH, Record};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset, TopicQueue};
@@ -576,8 +576,9 @@ impl Store {
         {
             return None;
         }
-        let is_batch =
-            record.sys_flag() & FLAG_INNER_BATCH != 0 && self.queues.is_batch_record(record);
+        let is_batch = record.sys_flag() & FLAG_INNER_BATCH != 0
+            && (record.properties().get(INNER_BASE).is_some()
+                || self.queues.is_batch(record.topic()));
         let told = is_batch.then(|| record.properties().get(INNER_NUM)).flatten();
         let mut further = self.options.multi_dispatch.more_queues(record);
         further.retain(|(queue, _)| crate::is_storable_topic(queue.topic));

@@ -95,17 +95,6 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         matches: |it| it.says("the deletion of") && it.is_near(Operation::Drain),
     },
     KnownFault {
-        name: "a broker that has not started as a slave copies batches into a normal queue",
-        seed: Some(6000000400111),
-        anomalies: &[LostMessage, NoConvergence],
-        matches: |it| {
-            let is_batch = |what: &EventKind| matches!(what, EventKind::Sends { message, topic, .. } if Some(*message) == it.violation.message && topic == "Batches");
-            let signs = ["the log was completed from a slave", "blanks topic=Batches"];
-            (it.has(0, 0, is_batch) || it.says("Batches"))
-                && signs.iter().any(|sign| it.logged(EVER, EVER, sign))
-        },
-    },
-    KnownFault {
         name: "damage after the last checkpoint counts as a torn tail",
         seed: None,
         anomalies: &[NoRecovery],

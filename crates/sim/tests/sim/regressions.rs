@@ -177,3 +177,9 @@ fn a_failed_read_loses_no_message() {
     };
     skua_seeds::each(20, |seed| crate::seeds::judge(&plan(seed)));
 }
+
+/// An empty master put them into a normal queue, when it copied them before it knew their topic.
+#[test]
+fn copied_batches_are_served() {
+    SimulationPlan::schedules_of(400_111).take(16).for_each(|plan| crate::seeds::judge(&plan));
+}

@@ -87,9 +87,6 @@ pub(crate) struct ConsumeQueues {
     /// Topics with batch queues (attribute `queue.type=BatchCQ`).
     batch_topics: RwLock<HashSet<Arc<str>>>,
     any_batch: AtomicBool,
-    /// Learn batch topics from their records, because a slave may get a record before it knows the
-    /// topic.
-    learns_batch: bool,
     extension_dir: PathBuf,
     extension_file_size: u64,
     /// Extra data is stored for queue entries (`enableConsumeQueueExt`).
@@ -165,7 +162,6 @@ impl ConsumeQueues {
             batch_file_size,
             any_batch: AtomicBool::new(!batch_topics.is_empty()),
             batch_topics: RwLock::new(batch_topics),
-            learns_batch: options.is_copy,
             extension_dir,
             extension_file_size,
             extends: options.consume_queue_ext,
@@ -299,10 +295,10 @@ impl ConsumeQueues {
         self.extends && !queue.is_batch()
     }
 
-    /// Returns true if the record's topic has batch queues.
+    /// Returns true if the record's topic has batch queues. Dispatch learns that from the record, because a
+    /// broker can copy a record before it knows the topic.
     pub(crate) fn is_batch_record(&self, record: &Record<'_>) -> bool {
-        if self.learns_batch
-            && record.sys_flag() & FLAG_INNER_BATCH != 0
+        if record.sys_flag() & FLAG_INNER_BATCH != 0
             && record.properties().get(INNER_BASE).is_some()
         {
             self.set_batch(record.topic());
