@@ -558,8 +558,7 @@ impl SimulationPlan {
         // The checker does not learn of these handovers, which can repeat due messages.
         let has_due = self.kinds.iter().any(|kind| *kind != MessageKind::Plain)
             || self.groups.iter().any(|group| group.fails_one_in > 0);
-        let needs_one_master =
-            self.has(Replies) || self.has(ObjectStore) || self.faults.contains(&MemberReplaced);
+        let needs_one_master = self.faults.contains(&MemberReplaced);
         if self.brokers == Group && !has_due && !needs_one_master {
             self.features.push(PreferredLeader);
         }

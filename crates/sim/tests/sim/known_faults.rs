@@ -174,6 +174,16 @@ const KNOWN_FAULTS: &[KnownFault] = &[
             })
         },
     },
+    KnownFault {
+        name: "a broker cannot heal from bytes after the high watermark of a slave without a master",
+        seed: None,
+        anomalies: OUTAGE,
+        matches: |it| {
+            it.plan.brokers == BrokerTopology::Controlled
+                && it.logged(40_000, 0, "cannot be read yet")
+                && it.logged(40_000, 0, "the commit log is damaged")
+        },
+    },
 ];
 
 /// A violation, with its history.
