@@ -254,7 +254,18 @@ impl<'a> Faults<'a> {
             }
             Mode::Raft => machines.len() > 1,
             Mode::Controller => {
-                self.sync_state_sets(write).any(|set| set.iter().all(|it| machines.contains(&**it)))
+                // A broker leaves the set when it stops, and can be back before the observer looks.
+                let has_left = |name: &str| {
+                    self.during(write).any(|it| {
+                        it.machine == name
+                            && matches!(
+                                it.kind,
+                                FaultKind::Stopping | FaultKind::Down(ShutdownKind::Stopped)
+                            )
+                    })
+                };
+                self.sync_state_sets(write)
+                    .any(|set| set.iter().all(|it| machines.contains(&**it) || has_left(it)))
                     || is_alone(self.config.replica_wait_ms)
             }
         };

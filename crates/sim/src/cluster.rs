@@ -377,6 +377,12 @@ impl Cluster {
             )
         } else if !self.agree_on(|running| running.broker.missed_deletions()) {
             "a replica has missed a deletion".to_owned()
+        } else if self.plan.has(Feature::PreferredLeader)
+            && self.plan.has(Feature::ObjectStore)
+            && self.master().is_some_and(|it| it.name != "n2")
+        {
+            // The check of the backup needs a master that stays.
+            "the preferred member does not lead".to_owned()
         } else if let Some(machine) = self.replicas().iter().find(|it| it.has_damaged_log()) {
             format!("the commit log of {} is not healed", machine.name)
         } else {

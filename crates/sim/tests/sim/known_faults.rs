@@ -140,7 +140,7 @@ const KNOWN_FAULTS: &[KnownFault] = &[
     },
     KnownFault {
         name: "ordered pops go back when a master returns to a slave that has acted",
-        seed: Some(10000000000064473),
+        seed: None,
         anomalies: &[Redelivery, TwoHolders],
         matches: |it| {
             let mut ordered =
@@ -184,6 +184,16 @@ const KNOWN_FAULTS: &[KnownFault] = &[
                 && it.logged(40_000, 0, "the commit log is damaged")
         },
     },
+    KnownFault {
+        name: "a replica keeps the queues of a deleted topic after a failed call",
+        seed: None,
+        anomalies: &[AbortedRead, NoConvergence, OffsetConflict, SkippedMessage],
+        matches: |it| {
+            it.plan.faults.contains(&Fault::CallsFail)
+                && it.logged(EVER, 0, "the queues of a deleted topic are not empty")
+                && it.is_about("Short")
+        },
+    },
 ];
 
 /// A violation, with its history.
@@ -202,6 +212,16 @@ impl Evidence<'_> {
     fn has(&self, before: i64, after: i64, is_wanted: impl Fn(&EventKind) -> bool) -> bool {
         let time = self.violation.at - before..=self.violation.at + after;
         self.events.iter().any(|event| time.contains(&event.at) && is_wanted(&event.what))
+    }
+
+    fn is_about(&self, name: &str) -> bool {
+        self.says(name)
+            || self.has(EVER, 0, |what| match what {
+                EventKind::Sends { message, topic, .. } => {
+                    Some(*message) == self.violation.message && topic == name
+                }
+                _ => false,
+            })
     }
 
     fn logged(&self, before: i64, after: i64, part: &str) -> bool {
