@@ -288,9 +288,12 @@ impl Broker {
     /// Saves the role for the next start, if there is a configuration file.
     pub fn note_role(&self, role: BrokerRole, id: i64) -> Result<(), SettingsError> {
         let settings = self.settings().with_role(role, id)?;
-        self.runtime.save_settings(&settings)?;
-        self.settings.set(settings);
-        Ok(())
+        let saved = self.runtime.save_settings(&settings);
+        // A `SYNC_MASTER` that cannot undo a handover in its file must still wait for its slave.
+        if saved.is_ok() || id == self.role().id() {
+            self.settings.set(settings);
+        }
+        Ok(saved?)
     }
 }
 
