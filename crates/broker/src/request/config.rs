@@ -64,4 +64,18 @@ mod tests {
         assert!(refused.remark.expect("a cause").contains("configuration file"));
         assert_eq!(value(&broker, "regionId"), "DefaultRegion");
     }
+
+    #[test]
+    fn a_master_that_cannot_undo_a_handover_in_its_file_keeps_its_role() {
+        use skua_config::{BrokerRole, ConfigRequester, Properties};
+        let test = TestBroker::new();
+        let broker = &test.broker;
+        broker.note_role(BrokerRole::Slave, 1).expect("the disk has space");
+        let full = Properties::parse(format!("regionId={DISK_FULL}").as_bytes(), "the test");
+        let settings = broker.settings().updated(&full, ConfigRequester::Operator);
+        broker.settings.set(settings.expect("a valid key"));
+        assert!(broker.note_role(BrokerRole::SyncMaster, 0).is_err());
+        assert!(broker.note_role(BrokerRole::Slave, 1).is_err());
+        assert_eq!(broker.settings().store.broker_role, BrokerRole::SyncMaster);
+    }
 }
