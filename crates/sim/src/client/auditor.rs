@@ -125,9 +125,8 @@ pub(crate) async fn audit(cluster: Rc<Cluster>) {
         let (group, sent) = (group.name, client.history.now());
         let fields =
             format!("consumerGroup={group} topic={topic} queueId={queue} setZeroIfNotFound=false");
-        let answer =
-            client.link.call(request(RequestCode::QueryConsumerOffset, &fields), TIMEOUT_MS).await;
-        let answer = answer.ok().filter(|answer| answer.code == 0);
+        let answer = client.query_offset(request(RequestCode::QueryConsumerOffset, &fields)).await;
+        let answer = answer.filter(|answer| answer.code == 0);
         if let Some(offset) = answer.and_then(|it| it.fields.get("offset")?.parse().ok()) {
             client.history.note(EventKind::OffsetRead {
                 group,

@@ -156,6 +156,17 @@ impl Client {
         let broker = crate::servers::broker_at(self.link.route.master.get().ip());
         broker.is_some_and(|broker| !self.history.is_slave(&broker))
     }
+
+    /// Asks for the offset of a group, and notes it if the route has named a slave.
+    async fn query_offset(&self, request: Command) -> Option<Command> {
+        let broker = crate::servers::broker_at(self.link.route.master.get().ip());
+        let is_slave = broker.is_some_and(|broker| self.history.is_slave(&broker));
+        let answer = self.link.call(request, TIMEOUT_MS).await.ok()?;
+        if is_slave {
+            self.history.note(EventKind::Note("a slave tells an offset".to_owned()));
+        }
+        Some(answer)
+    }
 }
 
 /// True if the receipt of a pop names a retry topic.

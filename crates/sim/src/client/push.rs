@@ -261,7 +261,7 @@ impl PushConsumer {
             queue_id: *queue,
             set_zero_if_not_found: None,
         });
-        let answer = link.call(committed.clone(), TIMEOUT_MS).await.ok()?;
+        let answer = self.client.query_offset(committed.clone()).await?;
         if answer.code == 0 {
             return Some(answer.header::<QueryConsumerOffsetResponse>().ok()?.offset);
         }

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use skua_checker::Anomaly::{self, *};
-use skua_checker::{Event, EventKind, Operation, Violation};
+use skua_checker::{Event, EventKind, Impairment, Operation, ShutdownKind, Violation};
 use skua_sim::plan::{BrokerTopology, ConsumeMode, Fault, SimulationPlan};
 use skua_sim::run::{RunOutcome, run};
 
@@ -108,6 +108,26 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         seed: None,
         anomalies: &[OffsetRewind],
         matches: |it| it.says("is sent from") && it.has_only_slave_ended_pause(),
+    },
+    KnownFault {
+        name: "a pause returns if the record of its end is lost",
+        seed: None,
+        anomalies: &[OffsetRewind],
+        matches: |it| it.says("is sent from") && it.has_lost_end_of_pause(),
+    },
+    KnownFault {
+        name: "an acting slave tells offsets that are older than its master's",
+        seed: None,
+        anomalies: &[OffsetRewind],
+        matches: |it| {
+            let is_fault = |what: &EventKind| {
+                matches!(what, EventKind::Impaired { .. } | EventKind::WentDown { .. })
+            };
+            it.plan.brokers == BrokerTopology::ActingPair
+                && it.says("but reads")
+                && it.has(0, 0, |what| *what == EventKind::Note("a slave tells an offset".into()))
+                && it.has(EVER, 0, is_fault)
+        },
     },
     KnownFault {
         name: "a crash in the first start of a moved store causes a pause",
@@ -246,6 +266,29 @@ impl Evidence<'_> {
             _ => None,
         });
         was_master == Some(false)
+    }
+
+    /// True if a broker has ended the last pause while it could not flush, and has lost power then.
+    fn has_lost_end_of_pause(&self) -> bool {
+        let earlier = || self.events.iter().rev().skip_while(|it| it.at > self.violation.at);
+        let end = earlier().find_map(|it| match &it.what {
+            EventKind::Logged { machine, text } if text.contains("loss is over") => {
+                Some((it.at, machine))
+            }
+            _ => None,
+        });
+        let Some((end, broker)) = end else { return false };
+        let stalls = earlier().filter_map(|it| match &it.what {
+            EventKind::Impaired { machine, how: Impairment::FlushStall, ms }
+                if machine == broker && it.at <= end =>
+            {
+                Some(it.at + ms)
+            }
+            _ => None,
+        });
+        let unflushed = end..=stalls.max().unwrap_or(0);
+        let cut = EventKind::WentDown { machine: broker.clone(), how: ShutdownKind::PowerCut };
+        earlier().any(|it| it.what == cut && unflushed.contains(&it.at))
     }
 
     /// True during this work of the operator, and for a minute after it.
