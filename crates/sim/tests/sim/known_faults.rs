@@ -214,6 +214,18 @@ const KNOWN_FAULTS: &[KnownFault] = &[
                 && it.is_about("Short")
         },
     },
+    KnownFault {
+        name: "a pause begins again because its end could not be logged",
+        seed: Some(143),
+        anomalies: &[OffsetRewind],
+        matches: |it| {
+            let has = |event: &Event, part| matches!(&event.what, EventKind::Logged { text, .. } if text.contains(part));
+            let is_unlogged = |pair: &[Event]| {
+                has(&pair[0], "loss is over") && has(&pair[1], "not written to the log")
+            };
+            it.says("is sent from") && it.events.windows(2).any(is_unlogged)
+        },
+    },
 ];
 
 /// A violation, with its history.
