@@ -85,7 +85,11 @@ impl DeletionNotices {
                     && !self.broker.lacks_master()
                 {}
             }
-            if reads.take() || self.broker.lacks_master() {
+            // A new master takes a lost deletion back, and the doctor must not go on reporting it.
+            if reads.take()
+                || self.broker.lacks_master()
+                || self.broker.missed_deletions().is_some()
+            {
                 needed_at = runtime.instant();
             }
             self.ask().await;
