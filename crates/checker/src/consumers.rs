@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::faults::Faults;
+use crate::Impairment::{FlushStall, OtherStall};
+use crate::faults::{FaultKind, Faults};
 use crate::guarantees::Repeat;
 use crate::messages::{Message, Messages};
 use crate::{
@@ -221,7 +222,11 @@ impl<'a> Consumers<'a> {
                 if is_same_copy { 1 } else { message.writes.max(message.positions.len()).max(1) };
             let copies = stored + renewals_in_doubt;
             let holders = earlier.iter().filter_map(|(_, it)| it.invisible);
-            let holders = holders.filter(|held| new.0 < held.1 && held.0 < new.1).count();
+            // A pop keeps the time of its request while it waits for the disk.
+            let has_waited =
+                |how| self.faults.has(FaultKind::Impaired(how), Interval(new.0, new.0));
+            let taken = if has_waited(FlushStall) || has_waited(OtherStall) { at } else { new.0 };
+            let holders = holders.filter(|held| taken < held.1 && held.0 < new.1).count();
             let (anomaly, written) = match confirmed_acks.get(copies - 1) {
                 Some(&confirmed) if confirmed < new.0 => (Anomaly::Redelivery, confirmed),
                 _ if holders >= copies => (Anomaly::TwoHolders, last_at),
