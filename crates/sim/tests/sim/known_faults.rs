@@ -116,6 +116,16 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         matches: |it| it.says("is sent from") && it.has_lost_end_of_pause(),
     },
     KnownFault {
+        name: "pops and their acknowledgements do not wait for the slave",
+        seed: None,
+        anomalies: &[Redelivery, TwoHolders],
+        matches: |it| {
+            it.plan.brokers == BrokerTopology::Pair
+                && it.says("is popped by")
+                && it.has_lost_uncopied_pop()
+        },
+    },
+    KnownFault {
         name: "an acting slave tells offsets that are older than its master's",
         seed: None,
         anomalies: &[OffsetRewind],
@@ -303,12 +313,32 @@ impl Evidence<'_> {
         earlier().any(|it| it.what == cut && unflushed.contains(&it.at))
     }
 
+    /// True if sends have only failed between the last work on the message and a loss at the master.
+    fn has_lost_uncopied_pop(&self) -> bool {
+        let earlier = &self.events[..self.events.partition_point(|it| it.at < self.violation.at)];
+        let work = earlier.iter().rposition(|it| match &it.what {
+            EventKind::Delivered(skua_checker::Delivery { message, group, .. })
+            | EventKind::AckConfirmed { message, group } => {
+                Some(*message) == self.violation.message && self.says(group)
+            }
+            _ => false,
+        });
+        let later = earlier[work.unwrap_or(earlier.len())..].iter().map(|it| &it.what);
+        let mut uncopied = later.take_while(|it| !matches!(it, EventKind::Acknowledged { .. }));
+        uncopied.any(|it| matches!(it, EventKind::NotAcknowledged { why, .. } if why.starts_with("code 11") || why.starts_with("code 12")))
+            && uncopied.any(|it| matches!(it, EventKind::PauseBegins { .. }))
+    }
+
     /// True during this work of the operator, and for a minute after it.
     fn is_near(&self, operation: Operation) -> bool {
+        let never_ends =
+            !self.has(EVER, EVER, |what| *what == EventKind::Operator { operation, is_done: true });
         // A violation has the time of the first send, and a client repeats that for up to 9 s.
         self.has(EVER, 9000, |what| *what == EventKind::Operator { operation, is_done: false })
-            && self
-                .has(60_000, EVER, |what| *what == EventKind::Operator { operation, is_done: true })
+            && (never_ends
+                || self.has(60_000, EVER, |what| {
+                    *what == EventKind::Operator { operation, is_done: true }
+                }))
     }
 }
 
