@@ -568,9 +568,7 @@ impl Machine {
     /// The disk stays full for `ms` milliseconds, also if the server starts again meanwhile.
     pub(crate) async fn fill_disk(&self, ms: i64) {
         self.note_impairment(Impairment::DiskFull, ms);
-        // A broker that sees a full disk deletes unread messages, as `disk-full.md` says.
-        let is_shown = self.site.world.one_in(2) && self.key("protectUnconsumedData").is_none();
-        let available = is_shown.then_some(0);
+        let available = self.site.world.one_in(2).then_some(0);
         self.full_disk.replace(Some(DiskFaults {
             no_space: true,
             available,

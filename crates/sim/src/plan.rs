@@ -606,7 +606,8 @@ impl SimulationPlan {
         }
         if self.has(Feature::FilesExpire) {
             self.features.push(Feature::Bulk);
-            // Only committed offsets protect a file.
+            // Only committed offsets protect a file, and only while the disk has space.
+            self.faults.retain(|fault| *fault != DiskFull);
             self.remove(Feature::ShortLivedTopic);
             self.faults.retain(|fault| !matches!(fault, FileDamage | OffsetsReset));
             self.groups

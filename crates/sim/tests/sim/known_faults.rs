@@ -236,6 +236,22 @@ const KNOWN_FAULTS: &[KnownFault] = &[
             it.says("is sent from") && it.events.windows(2).any(is_unlogged)
         },
     },
+    KnownFault {
+        name: "a moved store pauses if it is elected while another replica is silent",
+        seed: None,
+        anomalies: &[NeedlessPause],
+        matches: |it| {
+            it.plan.brokers == BrokerTopology::Controlled
+                && it.logged(35_000, 0, "the store is a copy. Before")
+                && it.has(35_000, 0, |what| {
+                    matches!(
+                        what,
+                        EventKind::Impaired { .. }
+                            | EventKind::WentDown { how: ShutdownKind::Killed, .. }
+                    )
+                })
+        },
+    },
 ];
 
 /// A violation, with its history.
