@@ -98,7 +98,7 @@ pub(crate) fn status(call: &RequestContext<'_>, request: Command) -> HandlerResu
         // The files of an emptied slave may have the epoch of another log.
         if broker.is_master() || broker.has_tables_from_log() {
             answer.fields.push(EPOCH_FIELD, broker.logged_epoch().to_string());
-            answer.fields.push("brokerName", broker.identity.name.to_string());
+            answer.fields.push("brokerName", &broker.identity.name);
             answer.fields.push("isMaster", broker.is_master().to_string());
         }
         return Ok(answer);

@@ -522,7 +522,7 @@ impl LogRecoveryFromSlaves<'_> {
             while store.dispatched() < to {
                 runtime.sleep(POLL_INTERVAL).await;
             }
-            tables::complete_from(&self.shared, addr, survey.is_skua).await?;
+            tables::complete_from(self.shared, addr, survey.is_skua).await?;
             block_in_place(|| runtime.disk().remove(&self.slaves.root.join(FILL_MARKER_FILE)))?;
             self.must = false;
         }
