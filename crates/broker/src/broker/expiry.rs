@@ -119,6 +119,11 @@ impl ExpiryTracker<'_> {
             let is_needed = self.pops.first_unsettled().is_some_and(|first| first < end);
             return is_needed.then_some(RetentionReason::PoppedMessages);
         }
+        // A check point that waits for a slave is not in its revive queue yet.
+        let mut held = self.tables.offsets.pops_after(self.store.dispatched()).into_iter();
+        if !is_urgent && held.any(|(topic, queue, from)| is_before(&topic, queue_id(queue), from)) {
+            return Some(RetentionReason::PoppedMessages);
+        }
         // A check point comes after its messages in the log, so it stays with them.
         let mut popped = self.pops.first_in_flight();
         popped.retain(|key, first| {

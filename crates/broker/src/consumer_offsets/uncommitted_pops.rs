@@ -41,6 +41,16 @@ impl ConsumerOffsets {
         });
     }
 
+    /// The topic, queue and first offset of each pop whose check point ends after `position`.
+    pub(crate) fn pops_after(&self, position: PhysicalOffset) -> Vec<(String, i32, i64)> {
+        let mut pops = Vec::new();
+        self.for_each(|topic, _, progress| {
+            let later = progress.popped.iter().filter(|pop| pop.end > position);
+            pops.extend(later.map(|pop| (topic.to_owned(), pop.queue, pop.from)));
+        });
+        pops
+    }
+
     /// Notes that the messages from queue offset `from` on are popped. Call this before the next
     /// offset is committed. `end` is the end of the check point in the log, and `confirmed` is how
     /// far the group has agreed on the log.

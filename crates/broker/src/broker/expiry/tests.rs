@@ -206,6 +206,20 @@ fn a_popped_message_keeps_its_file_only_until_the_disk_needs_the_space() {
 }
 
 #[test]
+fn a_pop_keeps_its_file_while_its_check_point_waits_for_a_slave() {
+    let mut test = broker("");
+    configure(&test, "fileReservedTime=0");
+    test.send("T", 0, "", "waits");
+    let key = GroupQueue { topic: "T", group: "g", queue: 0 };
+    test.broker.tables.offsets.note_pop(key, 0, PhysicalOffset(DISK), PhysicalOffset(0));
+    commit(&test, 0, 1);
+    fill(&test, "Filler");
+    use_disk(&test, 80);
+    work(&mut test, 12);
+    assert_eq!(state(&test).kept_for, Some(RetentionReason::PoppedMessages));
+}
+
+#[test]
 fn an_operator_can_let_a_full_disk_delete_waiting_messages_and_gets_a_report() {
     let mut master = broker("");
     for properties in ["DELAY\u{1}18\u{2}", "TIMER_DELAY_SEC\u{1}9000\u{2}"] {
