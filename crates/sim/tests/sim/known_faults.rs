@@ -126,6 +126,22 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         },
     },
     KnownFault {
+        name: "two damaged brokers wait for each other at their starts",
+        seed: None,
+        anomalies: &[NoRecovery, SkippedMessage],
+        matches: |it| {
+            let end = it.events.last().map_or(0, |last| last.at);
+            let last = it.events.iter().filter(|event| event.at > end - 70_000);
+            let waiting = last.filter_map(|event| match &event.what {
+                EventKind::Note(text) if text.contains("may have a copy cannot be reached") => {
+                    Some(text.split_once(" refuses to start")?.0)
+                }
+                _ => None,
+            });
+            BTreeSet::from_iter(waiting).len() > 1
+        },
+    },
+    KnownFault {
         name: "an acting slave tells offsets that are older than its master's",
         seed: None,
         anomalies: &[OffsetRewind],
