@@ -150,22 +150,22 @@ fn ack_ordered(
     now: Millis,
 ) -> Result<(), RequestError> {
     let GroupQueue { topic, group, queue } = key;
-    let committed = || broker.tables.offsets.committed(key).unwrap_or(-1);
-    if offset < committed() || !broker.tables.groups.contains(group) {
+    if !broker.tables.groups.contains(group) {
         return Ok(());
     }
     let _guard = broker.pop.lock_queue(key);
-    let before = committed();
+    let before = broker.tables.offsets.committed(key).unwrap_or(-1);
     // The deletion of the topic waits only for requests that hold their lock.
-    if offset < before || !broker.tables.topics.contains(topic) {
+    if !broker.tables.topics.contains(topic) {
         return Ok(());
     }
+    // A replica can bring a later offset during a pop. The pop must still get its acknowledgements.
     match broker.tables.orders.ack(key, offset, pop_time) {
         OrderedAckResult::Commit(next) => {
             check_kept("consumerGroup", group)?;
             broker.tables.offsets.make_room(group, topic, queue..=queue, || peer.holder())?;
             if !broker.tables.offsets.is_reset(key) {
-                broker.tables.offsets.commit(key, next, now);
+                broker.tables.offsets.commit(key, next.max(before), now);
             }
             broker.scheduler().wake_to_save_offsets(now);
             if !broker.tables.orders.blocks(key, None, 0, now) {
@@ -174,6 +174,7 @@ fn ack_ordered(
             Ok(())
         }
         OrderedAckResult::Stale => Ok(()),
+        OrderedAckResult::Unknown if offset < before => Ok(()),
         OrderedAckResult::Unknown => Err(RequestError::AckOrder {
             key: format!("{topic}@{group}@{queue}"),
             old: before,

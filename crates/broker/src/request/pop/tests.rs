@@ -369,6 +369,20 @@ fn an_ordered_ack_that_waits_for_a_thread_leaves_no_offset_in_a_deleted_topic() 
 }
 
 #[test]
+fn an_ordered_pop_ends_although_a_replica_has_brought_a_later_offset() {
+    let test = with_topic("");
+    for body in ["a", "b", "c"] {
+        test.send("T", 0, "", body);
+    }
+    let first = popped(&test.request(&ordered(2, "one")));
+    test.broker.tables.offsets.commit(GroupQueue { topic: "T", group: "g", queue: 0 }, 1, test.now);
+    for message in &first {
+        ok(&test.request(&ack(message)));
+    }
+    assert_eq!(bodies(&test.request(&ordered(2, "two"))), ["c"]);
+}
+
+#[test]
 fn an_ordered_queue_waits_for_what_was_popped_from_it() {
     let mut test = with_topic("");
     for body in ["a", "b", "c"] {
