@@ -180,7 +180,12 @@ impl Broker {
             interval_ms: stored.flush_delay_offset_interval,
             version_step: u64::try_from(broker.delay_offset_update_version_step).unwrap_or(1),
         };
-        let queues_of = |topic: &str| store.queue_ids(topic).last().map_or(0, |last| last.0 + 1);
+        // Each id up to the highest one costs memory, and a damaged record can have any id.
+        const EARLIER_QUEUES_MAX: u32 = 1024;
+        let queues_of = |topic: &str| {
+            let last = store.queue_ids(topic).into_iter().rfind(|id| id.0 < EARLIER_QUEUES_MAX);
+            last.map_or(0, |last| last.0 + 1)
+        };
         let queues = queues_of(names::SCHEDULE_TOPIC) as usize;
         let delay =
             DelayLevels::open(&delays, queues, file(delay_levels::DELAY_OFFSET_FILE), rules, now)?;

@@ -183,3 +183,9 @@ fn a_failed_read_loses_no_message() {
 fn copied_batches_are_served() {
     SimulationPlan::schedules_of(400_111).take(16).for_each(|plan| crate::seeds::judge(&plan));
 }
+
+/// The start wanted 34 GB for the delay levels up to the queue id of a damaged record.
+#[test]
+fn a_damaged_queue_id_costs_no_memory() {
+    crate::seeds::judge(&SimulationPlan::of(17_445));
+}
