@@ -268,6 +268,14 @@ const KNOWN_FAULTS: &[KnownFault] = &[
                 })
         },
     },
+    KnownFault {
+        name: "retries expire although protectUnconsumedData is on",
+        seed: None,
+        anomalies: &[SkippedMessage],
+        matches: |it| {
+            it.plan.has(skua_sim::plan::Feature::FilesExpire) && it.has(0, EVER, |what| matches!(what, EventKind::OffsetMoved { group, queue, from: 0, .. } if it.says(group) && queue.0.starts_with("%RETRY%")))
+        },
+    },
 ];
 
 /// A violation, with its history.
