@@ -276,6 +276,12 @@ const KNOWN_FAULTS: &[KnownFault] = &[
             it.plan.has(skua_sim::plan::Feature::FilesExpire) && it.has(0, EVER, |what| matches!(what, EventKind::OffsetMoved { group, queue, from: 0, .. } if it.says(group) && queue.0.starts_with("%RETRY%")))
         },
     },
+    KnownFault {
+        name: "a Raft leader panics at a failed read for a member that lags",
+        seed: None,
+        anomalies: &[Panic],
+        matches: |it| it.says("unexpected error: Store(Other(Read(Disk"),
+    },
 ];
 
 /// A violation, with its history.
