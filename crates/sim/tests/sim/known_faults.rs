@@ -142,6 +142,27 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         },
     },
     KnownFault {
+        name: "a handover to a full disk looks like a promotion by hand at the next start",
+        seed: None,
+        anomalies: &[NeedlessPause],
+        matches: |it| {
+            let earlier = || it.events.iter().filter(|event| event.at <= it.violation.at);
+            let machine = it.violation.details.clone();
+            let promotion = EventKind::RoleSaved { machine, is_master: true };
+            let Some(promoted) = earlier().rfind(|event| event.what == promotion) else {
+                return false;
+            };
+            earlier().any(|event| match &event.what {
+                EventKind::Logged { machine, text } => {
+                    it.says(machine)
+                        && text.contains("the next start may not notice a loss")
+                        && (event.at - promoted.at).abs() < 1000
+                }
+                _ => false,
+            })
+        },
+    },
+    KnownFault {
         name: "an acting slave tells offsets that are older than its master's",
         seed: None,
         anomalies: &[OffsetRewind],
