@@ -1,6 +1,7 @@
 //! Requests between the brokers of one name, and their state for operators (906, 907, 908, 1007,
 //! 1008, 770001 to 770005 and 770010).
 
+use skua_protocol::blocking::block_in_place;
 use skua_protocol::body::{EpochCache, HaClientInfo, HaConnectionInfo, HaRuntimeInfo, RaftStatus};
 use skua_protocol::request::{
     ExchangeBrokerHaInfo, ExchangeBrokerHaInfoResponse, ReadLog, ResetMasterFlushOffset,
@@ -96,7 +97,7 @@ pub(crate) fn status(call: &RequestContext<'_>, request: Command) -> HandlerResu
             .fields
             .push(GROUP_ORIGIN_FIELD, broker.runtime.origin().unwrap_or_else(|| "none".to_owned()));
         // The files of an emptied slave may have the epoch of another log.
-        if broker.is_master() || broker.has_tables_from_log() {
+        if broker.is_master() || block_in_place(|| broker.has_tables_from_log()) {
             answer.fields.push(EPOCH_FIELD, broker.logged_epoch().to_string());
             answer.fields.push("brokerName", &broker.identity.name);
             answer.fields.push("isMaster", broker.is_master().to_string());

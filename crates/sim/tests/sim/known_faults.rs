@@ -163,19 +163,6 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         },
     },
     KnownFault {
-        name: "a slave waits for its stalled disk when a starting master asks for its epoch",
-        seed: None,
-        anomalies: &[Panic],
-        matches: |it| {
-            use BrokerTopology::{ActingPair, AsyncPair, Pair};
-            let stalls = |event: &Event| matches!(event.what, EventKind::Impaired { how: Impairment::FlushStall, ms, .. } if event.at + ms >= it.violation.at);
-            matches!(it.plan.brokers, Pair | AsyncPair | ActingPair)
-                && it.says("`worker` has deadlines, and waits for a lock")
-                && it.has(100, 0, |what| matches!(what, EventKind::Started { .. }))
-                && it.events.iter().any(stalls)
-        },
-    },
-    KnownFault {
         name: "an acting slave tells offsets that are older than its master's",
         seed: None,
         anomalies: &[OffsetRewind],
