@@ -248,7 +248,7 @@ pub enum EventKind {
     StaleMasterRan {
         machine: String,
         since: i64,
-        /// The successor had begun a later epoch by then.
+        /// The successor already had a later epoch.
         had_successor: bool,
     },
     /// An operator puts a copy of a store back. No running broker has the writes after `lacks_since`.

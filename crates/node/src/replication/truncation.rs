@@ -74,7 +74,7 @@ pub(super) async fn cut_back(
     };
     if shared.settings.store.slave_refill != SlaveRefill::Diverged {
         let ReplicationState { broker, replica_set, slaves, epoch_log, .. } = &**shared;
-        // That master stops when it hears of this slave's epoch.
+        // A replaced master stops when it hears of this slave's epoch.
         if let Some(master) = broker.master_address().filter(|_| epoch_log.is_none())
             && let Ok(epochs) = replica_set.epochs_at(slaves, &master).await
             && epochs.of_any.is_some_and(|epoch| epoch < broker.logged_epoch())
