@@ -133,10 +133,10 @@ fn record_roles(
     Ok(ServiceOutcome::Later(Box::pin(async move {
         let old = roles(&broker);
         let new = "unknown, because the sender did not wait for the answer".to_owned();
-        let mut begun = AuditGuard { broker, entry: Some(AuditEntry { new, ..entry.clone() }) };
+        let mut guard = AuditGuard { broker, entry: Some(AuditEntry { new, ..entry.clone() }) };
         let answer = work.await;
-        let new = roles(&begun.broker);
-        begun.entry = (old != new).then(|| AuditEntry {
+        let new = roles(&guard.broker);
+        guard.entry = (old != new).then(|| AuditEntry {
             old: differing(&old, &new, |_| false),
             new: differing(&new, &old, |_| false),
             ..entry
