@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use skua_checker::{Anomaly, Event, EventKind};
+use tokio::sync::Notify;
 
 use crate::world::{START_TIME, SimExecutor};
 
@@ -14,11 +15,13 @@ pub struct History {
     world: SimExecutor,
     events: Rc<RefCell<Vec<Event>>>,
     slaves: Rc<RefCell<BTreeSet<String>>>,
+    pub(crate) controller_decided: Rc<Notify>,
 }
 
 impl History {
     pub fn new(world: &SimExecutor) -> Self {
-        Self { world: world.clone(), events: Rc::default(), slaves: Rc::default() }
+        let (events, slaves, controller_decided) = Default::default();
+        Self { world: world.clone(), events, slaves, controller_decided }
     }
 
     /// Milliseconds since the start of the history.

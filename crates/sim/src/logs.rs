@@ -10,7 +10,7 @@ use tracing::field::Field;
 use tracing::span::{Attributes, Id, Record};
 use tracing::subscriber::Interest;
 use tracing::{Event, Level, Metadata, Subscriber};
-use tracing_subscriber::filter::Targets;
+use tracing_subscriber::filter::{LevelFilter, Targets};
 
 use crate::history::History;
 use crate::process::RUNNING_HOST;
@@ -21,12 +21,18 @@ const TAIL_LINES: usize = 60;
 /// Only this line of the log shows the pause after a possible loss.
 const PAUSE_LINE: &str = "get newer messages only after a pause";
 
+/// This module logs the end of a pause.
+const PAUSE_TARGET: &str = "skua_broker::tables::pause";
+/// This module logs each decision of a controller.
+const CONTROLLER_TARGET: &str = "skua_node::controller::service";
+
 /// The lines that a history gets.
 static HISTORY_FILTER: LazyLock<Targets> = LazyLock::new(|| {
     let filter = std::env::var("LOG").unwrap_or_else(|_| "warn".to_owned());
     let filter: Targets = filter.parse().expect("LOG is a filter, such as info,skua_raft=debug");
-    // A history also shows which broker ends a pause.
-    filter.with_target("skua_broker::tables::pause", Level::INFO)
+    let level = filter.default_level().unwrap_or(LevelFilter::WARN).max(LevelFilter::WARN);
+    let targets = [PAUSE_TARGET, CONTROLLER_TARGET].map(|it| (it, level.max(LevelFilter::INFO)));
+    filter.with_default(level).with_targets(targets)
 });
 
 /// The host that has written a line, and the text. The start and the end of a process have no host.
@@ -125,9 +131,18 @@ impl Subscriber for LogRecorder {
         });
         let source = RUNNING_HOST.get();
         if let Some((history, host)) = HISTORY.with_borrow(Clone::clone).zip(source) {
-            return history.note(match broker_at(host) {
-                Some(machine) if line.contains(PAUSE_LINE) => EventKind::PauseBegins { machine },
-                name => EventKind::Logged { machine: name.unwrap_or(host.to_string()), text: line },
+            let (level, target) = (*event.metadata().level(), event.metadata().target());
+            if target == CONTROLLER_TARGET && level <= Level::INFO {
+                history.controller_decided.notify_one();
+            }
+            let machine = broker_at(host).unwrap_or(host.to_string());
+            return history.note(if line.contains(PAUSE_LINE) {
+                EventKind::PauseBegins { machine }
+            } else if level <= Level::WARN || target == PAUSE_TARGET {
+                EventKind::Logged { machine, text: line }
+            } else {
+                // Faults react to `Logged`, and `LOG` must not change a history.
+                EventKind::Note(format!("{machine}:{line}"))
             });
         }
         CAPTURED_LINES

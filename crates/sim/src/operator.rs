@@ -16,7 +16,7 @@ use crate::client::admin::AdminClient;
 use crate::client::{Client, producer, witness};
 use crate::cluster::Cluster;
 use crate::drain;
-use crate::machine::{Machine, Release};
+use crate::machine::{Machine, Release, RunningBroker};
 use crate::plan::{BrokerTopology, Fault, Feature, FlushMode, LIMITS};
 use crate::servers::RAFT_PORT;
 use crate::tiered::BUCKET_URL;
@@ -100,20 +100,22 @@ impl Operator {
 
     /// Does what the errors of brokers tell an operator to do.
     async fn repair_brokers(self: Rc<Self>) {
+        let plan = &self.cluster.plan;
+        // The last common record of two logs can expire only in these plans.
+        let expires_at_once = plan.has(Feature::ObjectStore) || plan.has(Feature::FilesExpire);
+        let replaces_logs =
+            plan.faults.iter().any(|it| matches!(it, Fault::CopyRestored | Fault::PromotedByHand));
         loop {
             self.world().sleep(POLL_INTERVAL_MS).await;
             let brokers = &self.cluster.servers.brokers();
             for machine in brokers {
                 let link = machine.running().and_then(|running| running.broker.link_to_master());
                 let error = link.and_then(|link| link.error).unwrap_or_default();
-                if error.contains("no record in common")
-                    && self
-                        .cluster
-                        .plan
-                        .faults
-                        .iter()
-                        .any(|it| matches!(it, Fault::CopyRestored | Fault::PromotedByHand))
-                {
+                if error.contains("slaveRefill=DIVERGED") && expires_at_once {
+                    machine.set_keys(&[("slaveRefill", "DIVERGED")]);
+                    machine.keep_down(machine.stop_or_kill()).await;
+                }
+                if error.contains("no record in common") && (expires_at_once || replaces_logs) {
                     assert!(error.contains("`skua store set-aside`"), "no way out in: {error}");
                     machine.lose_store();
                     machine.start();
@@ -528,7 +530,7 @@ impl Operator {
             let crash = world.pick(&[CrashKind::Process, CrashKind::Process, CrashKind::Power]);
             world.pick(&[from, &to]).crash_in(world.below(40), crash, world.pick(&[10, 10, 2000]));
         }
-        let operator = self.clone();
+        let (operator, from) = (self.clone(), from.clone());
         let operation = if is_handover { Operation::Handover } else { Operation::Election };
         self.spawn_command(operation, async move {
             let cluster = &operator.cluster;
@@ -538,6 +540,13 @@ impl Operator {
             let answer = tool.link.call_at(addr, request, ms).await;
             let said = answer.map(|answer| answer.remark.unwrap_or("done".into()).to_string());
             cluster.note(EventKind::Note(format!("the move ends: {said:?}")));
+            // The broker goes on with the handover after the command has ended.
+            let hands_over = |it: RunningBroker| {
+                !it.broker.is_master() && it.broker.leadership().led_epoch().is_some()
+            };
+            while from.running().is_some_and(hands_over) {
+                cluster.world().sleep(POLL_INTERVAL_MS).await;
+            }
         });
     }
 }

@@ -181,7 +181,8 @@ impl RetentionCheck {
         self.broker.restore_backup(None, (!is_newest).then_some(moment.time)).await?;
         self.start_with(moment.broker_hours).await?;
         let mut offset = 0;
-        for _ in 0..20 {
+        // A broker that may act for its master asks the others for 10 s first.
+        for _ in 0..40 {
             let answer = self.client.link.call(pull(TOPIC, 0, offset), 30_000).await;
             let answer = answer.ok().context("no answer")?;
             let found = Message::decode_all(&answer.body).unwrap_or_default();

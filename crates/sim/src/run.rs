@@ -132,7 +132,9 @@ fn run_to_end(cluster: &Rc<Cluster>, injector: &FaultInjector) -> bool {
         if !is_late && (unfinished.is_some() || unconsumed > 0) {
             continue;
         }
-        let reads = world.finish(DELIVERY_TIMEOUT_MS, auditor::read_all(cluster.clone())).flatten();
+        // Each message may have to come from a slow object store.
+        let limit_ms = DELIVERY_TIMEOUT_MS + 100 * history.events().len() as i64;
+        let reads = world.finish(limit_ms, auditor::read_all(cluster.clone())).flatten();
         if is_late || reads.as_ref().is_some_and(|reads| has_all_messages(cluster, reads)) {
             let unread = (Anomaly::NoConvergence, "the master cannot be read".to_owned());
             if let Some((anomaly, details)) = unfinished.or(reads.is_none().then_some(unread)) {

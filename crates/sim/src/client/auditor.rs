@@ -145,7 +145,9 @@ pub(crate) async fn watch_sync_state_set(cluster: Rc<Cluster>) {
     let controllers = &cluster.servers.controllers;
     let mut nth = 0;
     while !cluster.sending_ends.get() {
-        cluster.world().sleep(SYNC_STATE_POLL_MS).await;
+        // A set can last for only a few milliseconds.
+        let decided = client.history.controller_decided.notified();
+        cluster.world().within(SYNC_STATE_POLL_MS, decided).await;
         let answer =
             client.link.call_at(controllers[nth].addr(), asked.clone(), SYNC_STATE_POLL_MS).await;
         let table = answer.ok().and_then(|it| json::from_trusted::<Value>(&it.body).ok());

@@ -60,9 +60,11 @@ pub(super) async fn keep_session(client: Rc<Client>, kind: ClientType, pub_sub: 
     loop {
         let until_silent = async {
             client.world.sleep(200).await;
-            while !call::<HeartbeatResponse>(&client, "Heartbeat", &heartbeat, TIMEOUT_MS)
+            // A real heartbeat shares its connection with the stream, so both end together.
+            while call::<HeartbeatResponse>(&client, "Heartbeat", &heartbeat, TIMEOUT_MS)
                 .await
-                .is_empty()
+                .iter()
+                .any(|answer| is_ok(answer.status.as_ref()))
             {
                 client.world.pause(HEARTBEAT_INTERVAL_MS).await;
             }
