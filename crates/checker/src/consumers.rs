@@ -7,7 +7,8 @@ use crate::faults::{FaultKind, Faults};
 use crate::guarantees::Repeat;
 use crate::messages::{Message, Messages};
 use crate::{
-    Anomaly, Delivery, Event, EventKind, Interval, MessageId, MessageKind, Queue, Violation,
+    Anomaly, Delivery, Event, EventKind, Interval, MessageId, MessageKind, Position, Queue,
+    Violation,
 };
 
 /// A pull that waits during a reset of offsets can still return new messages for this long.
@@ -21,6 +22,19 @@ struct Progress<'a> {
     sent_back: Option<Interval>,
     confirmed_acks: Vec<i64>,
     renewals_in_doubt: usize,
+}
+
+impl Progress<'_> {
+    /// True if this message came before `other` in the same pop, and has come again by the time `at`.
+    fn is_repeated_before(&self, other: &Delivery, at: i64) -> bool {
+        self.deliveries.windows(2).any(|pair| {
+            let (own, again_at) = (pair[0].1, pair[1].0);
+            let is_before = own.position.zip(other.position).is_some_and(|(own, other)| {
+                own < other && Position { offset: other.offset, ..own } == other
+            });
+            is_before && own.invisible == other.invisible && again_at <= at
+        })
+    }
 }
 
 #[derive(Default)]
@@ -238,9 +252,14 @@ impl<'a> Consumers<'a> {
             let may_be_copy = !is_same_copy
                 && is_due_work
                 && self.faults.may_repeat_work(Interval(message.nearly_due(), last_at), at);
+            // As in RocketMQ, an ordered pop goes back to the first message that is not acknowledged.
+            let follows_repeat = self.faults.config.ordered_groups.contains(&last.group)
+                && group.progress.values().any(|other| other.is_repeated_before(last, at));
             let details = format!("is popped by {} at {} and at {}", last.group, old.0, new.0);
-            (!may_be_copy && !self.may_forget_pop(group, message, Interval(popped, written), at))
-                .then(|| anomaly.of(last.message, at, details))
+            (!may_be_copy
+                && !follows_repeat
+                && !self.may_forget_pop(group, message, Interval(popped, written), at))
+            .then(|| anomaly.of(last.message, at, details))
         })
     }
 
@@ -284,7 +303,10 @@ impl<'a> Consumers<'a> {
             }
             // An earlier attempt may have stored a copy anywhere, so such a message may come early.
             let is_single = message.writes == 1;
-            if !is_single && !newest.contains_key(&(message.topic, key)) {
+            // It may also come late, if the acknowledged copy is lost.
+            if !is_single
+                && (!newest.contains_key(&(message.topic, key)) || self.faults.may_lose(write))
+            {
                 continue;
             }
             let newest = newest.entry((message.topic, key)).or_insert((write.0, at, delivery));
@@ -333,6 +355,7 @@ impl<'a> Consumers<'a> {
         let is_allowed = offset >= confirmed
             || group.commits.get(queue).into_iter().flatten().any(overwrites)
             || self.may_be_reset(group, queue, confirmed, read.1)
+            || self.messages.has_lost_all_at(queue, confirmed - 1, write.1)
             || self.messages.is_deleted(&queue.0, Interval(write.0, read.1));
         let details =
             || format!("{name} has committed {confirmed} in {queue:?}, but reads {offset}");

@@ -210,6 +210,18 @@ impl<'a> Messages<'a> {
         messages.filter_map(move |it| Some(Interval(it.first_sent, it.positions.get(&position)?.0)))
     }
 
+    /// True if this offset has had messages by the time `at`, but faults have removed them all by then.
+    /// A commit after them is then after the end of its queue, so the broker may correct it.
+    pub(crate) fn has_lost_all_at(&self, (topic, queue): &Queue, offset: i64, at: i64) -> bool {
+        let position = Position { replica_set: 0, queue: *queue, offset };
+        let earlier = self.by_id.values().filter(|it| it.topic == topic && it.first_sent <= at);
+        let is_lost = earlier.filter_map(|it| {
+            let write = Interval(it.first_sent, it.positions.get(&position)?.0);
+            Some(it.final_copies == 0 && self.faults.may_have_lost(write, at))
+        });
+        is_lost.reduce(|all, one| all && one).unwrap_or(false)
+    }
+
     pub(crate) fn check(&self, events: &[Event]) -> Vec<Violation> {
         let mut found = self.never_sent.clone();
         for (&id, message) in &self.by_id {

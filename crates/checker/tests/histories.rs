@@ -77,11 +77,13 @@ fn a_repeat_needs_a_cause() {
         (Single, Redelivery, "put 1 0, cut a, start a, 50 pop 1 0, ack 1, [cut|kill] a, 70 pop 1"),
         (Single, Redelivery, "reset, 9 put 1 0, pop 1 0, ack 1, [reset|], 20 pop 1 0"),
         (Single, Redelivery, "put 1 0, pull 1 0, [|commit 1], 9 pull 1 0"),
+        (Single, Redelivery, "put 1 0, put 2 1, 5 pop 1 0, 5 pop 2 1, ack 2, [20 pop 1 0|], 20 pop 2 1"),
         (Single, TwoHolders, "send 1, put 1 1, pop 1 0, pop 1 [1|0]"),
         (Single, TwoHolders, "put 1 0, pop 1 0, full [a|c1] 1, pop 1"),
         (Single, TwoHolders, "clock a 20, [|clock a 0], 99 put 1 0, pop 1 0, pop 1"),
         (Single, OffsetRewind, "put 1 0, commit 1, 50 put 2 1, cut a, start a, moved 2 [1|0]"),
         (Single, OffsetRewind, "put 1 0, 50 put 2 1, cut a, start a, moved [2|1] 0"),
+        (Single, OffsetRewind, "put 1 0, [cut|kill] a, start a, 50 commit 1, offset 0"),
         (Single, OffsetRewind, "reset, [1|99] put 1 0, commit 1, offset 0"),
     ]);
 }
