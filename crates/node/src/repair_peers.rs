@@ -18,7 +18,7 @@ use skua_protocol::sync::lock;
 use skua_protocol::{PhysicalOffset, ReplicaSetId, ResponseCode};
 use skua_remoting::CallError;
 use skua_store::disk::{DiskResult, FileAllocation};
-use skua_store::{RepairSource, ReplicaFetchResult, Store, StoreOptions};
+use skua_store::{CopyRequest, RepairSource, ReplicaFetchResult, Store, StoreOptions};
 
 use crate::elector::raft::RaftAdmin;
 use crate::known_master::KnownMaster;
@@ -195,8 +195,8 @@ impl RepairPeers {
 
     /// Returns bytes of the member's log; none if it does not have them. Blocks the calling thread,
     /// and needs no other task, because the reader that has found damage may be blocking a worker.
-    pub fn ask(&self, member: &str, at: u64, len: usize) -> anyhow::Result<Bytes> {
-        self.runtime.block_on(self.fetch(member, at, len))?
+    pub fn ask(&self, member: &str, request: CopyRequest) -> anyhow::Result<Bytes> {
+        self.runtime.block_on(self.fetch(member, request))?
     }
 
     /// True if the broker at this address belongs to another replica set or Raft group.
@@ -226,13 +226,15 @@ impl RepairPeers {
         Ok(is_foreign_peer)
     }
 
-    async fn fetch(&self, member: &str, at: u64, len: usize) -> anyhow::Result<Bytes> {
+    async fn fetch(&self, member: &str, request: CopyRequest) -> anyhow::Result<Bytes> {
+        let CopyRequest { at: PhysicalOffset(at), len, has_checksums } = request;
         let runtime = &self.runtime;
         let client = runtime.client();
         if self.is_foreign_peer(&client, member).await? {
             return Ok(Bytes::new());
         }
-        let request = ReadLog { offset: at.try_into()?, length: len.try_into()? };
+        let (offset, length) = (at.try_into()?, len.try_into()?);
+        let request = ReadLog { offset, length, has_checksums: Some(has_checksums) };
         match client.request_with_body(member, &request, "", RPC_TIMEOUT_MS).await {
             Err(CallError::Refused { code, .. })
                 if code == ResponseCode::RequestCodeNotSupported as i32 => {}
@@ -357,7 +359,7 @@ impl RepairSource for RepairPeers {
         addresses
     }
 
-    fn read(&self, member: &str, at: PhysicalOffset, len: usize) -> ReplicaFetchResult {
+    fn read(&self, member: &str, request: CopyRequest) -> ReplicaFetchResult {
         let runtime = &self.runtime;
         let failed = lock(&self.members).get(member).and_then(|member| member.failed);
         if failed.is_some_and(|at| runtime.elapsed(at) < SCRUB_INTERVAL) {
@@ -371,7 +373,7 @@ impl RepairSource for RepairPeers {
         };
         // Only one reader per round waits for a member that has failed before.
         note(failed.is_some());
-        let answer = self.ask(member, at.0, len);
+        let answer = self.ask(member, request);
         note(answer.is_err());
         match answer {
             Ok(bytes) if bytes.is_empty() => ReplicaFetchResult::Missing,

@@ -8,8 +8,9 @@ use std::sync::Arc;
 use anyhow::Context;
 use skua_config::{ConfigWarning, Environment, Properties, ServerRole, Settings};
 use skua_node::{RepairPeers, RestartRequired, group_options, host_and_port};
+use skua_protocol::PhysicalOffset;
 use skua_remoting::ClientOptions;
-use skua_store::StoreOptions;
+use skua_store::{CopyRequest, StoreOptions};
 
 use self::warnings::{
     check_local_proxy, check_options, check_words, warn_of_openness, warn_of_readers,
@@ -446,7 +447,8 @@ pub(crate) fn store_options(place: &skua_storetool::StoreLocation) -> anyhow::Re
     let mut options = runtime::of_tool(ClientOptions::default()).store_options(&settings)?;
     if let Some(peer) = place.peer.as_deref() {
         let copies = RepairPeers::at(&runtime::of_tool(tool_options()?), [peer]);
-        copies.ask(peer, 0, 1).with_context(|| format!("{peer} does not send its log"))?;
+        let first = CopyRequest { at: PhysicalOffset(0), len: 1, has_checksums: false };
+        copies.ask(peer, first).with_context(|| format!("{peer} does not send its log"))?;
         options.other_copies = Some(std::sync::Arc::new(copies));
     }
     Ok(options)

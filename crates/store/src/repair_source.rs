@@ -22,5 +22,14 @@ pub trait RepairSource: fmt::Debug + Send + Sync {
     fn members(&self) -> Vec<String>;
 
     /// Returns the result of [`Store::bytes_for_copy`](crate::Store::bytes_for_copy) at a member.
-    fn read(&self, member: &str, at: PhysicalOffset, len: usize) -> ReplicaFetchResult;
+    fn read(&self, member: &str, request: CopyRequest) -> ReplicaFetchResult;
+}
+
+/// The bytes of the log that a broker wants from another one.
+#[derive(Clone, Copy, Debug)]
+pub struct CopyRequest {
+    pub at: PhysicalOffset,
+    pub len: usize,
+    /// The receiver compares the bytes with its own checksums, so they need not be confirmed.
+    pub has_checksums: bool,
 }

@@ -5,9 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use serde_json::json;
-use skua_protocol::PhysicalOffset;
 use skua_store::inspect::{Finding, Severity};
-use skua_store::{Disk, RealDisk, RepairSource, ReplicaFetchResult, heal_log};
+use skua_store::{CopyRequest, Disk, RealDisk, RepairSource, ReplicaFetchResult, heal_log};
 
 use crate::{CommandOutcome, StoreLocation, StoreLocator, StoreToolError, open};
 
@@ -103,7 +102,7 @@ impl RepairSource for LogFolder {
         vec![self.0.clone()]
     }
 
-    fn read(&self, folder: &str, at: PhysicalOffset, len: usize) -> ReplicaFetchResult {
+    fn read(&self, folder: &str, CopyRequest { at, len, .. }: CopyRequest) -> ReplicaFetchResult {
         let folder = Path::new(folder);
         let found = RealDisk.list(folder).unwrap_or_default().into_iter().find_map(|file| {
             let position = at.0.checked_sub(file.name.parse().ok()?).filter(|at| *at < file.len)?;

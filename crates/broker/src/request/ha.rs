@@ -8,7 +8,7 @@ use skua_protocol::request::{
 };
 use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis, PhysicalOffset, ResponseCode, json};
-use skua_store::ReplicaFetchResult;
+use skua_store::{CopyRequest, ReplicaFetchResult};
 
 use super::context::{HandlerOutcome, HandlerResult, RequestContext};
 use crate::broker::Broker;
@@ -205,12 +205,14 @@ pub(crate) fn ended_queues(call: &RequestContext<'_>, _: Command) -> HandlerResu
 
 /// Sends bytes of the log to a broker or a tool that heals a damaged copy.
 pub(crate) fn read_log(call: &RequestContext<'_>, request: Command) -> HandlerResult {
-    let ReadLog { offset, length } = request.header()?;
+    let ReadLog { offset, length, has_checksums } = request.header()?;
     let (Ok(at), Ok(len)) = (u64::try_from(offset), usize::try_from(length)) else {
         let why = format!("offset {offset} and length {length} must not be negative");
         return Ok(Command::error(ResponseCode::SystemError, why));
     };
-    Ok(match call.broker.store.bytes_for_copy(PhysicalOffset(at), len) {
+    let has_checksums = has_checksums == Some(true);
+    let wanted = CopyRequest { at: PhysicalOffset(at), len, has_checksums };
+    Ok(match call.broker.store.bytes_for_copy(wanted) {
         ReplicaFetchResult::Bytes(bytes) => Command::success().with_body(bytes),
         ReplicaFetchResult::Missing => Command::success(),
         ReplicaFetchResult::Unavailable => {

@@ -100,6 +100,8 @@ headers! {
         /// The physical offset of the first byte.
         offset: i64,
         length: i32,
+        /// The sender has checksums of these bytes, so it also takes bytes that are not confirmed.
+        has_checksums: Option<bool>,
     }
 
     /// Skua only: a broker asks another one of its name which waiting messages a slave has settled.

@@ -124,7 +124,7 @@ impl CommitLog {
             let mut healed = Vec::new();
             for (at, sum) in read.damaged.iter().copied() {
                 if at >= piece_at + piece.len() as u64 {
-                    (piece_at, piece) = match self.fetch(&member, at..end) {
+                    (piece_at, piece) = match self.fetch(&member, at..end, true) {
                         ReplicaFetchResult::Bytes(bytes) => (at, bytes),
                         ReplicaFetchResult::Missing => continue,
                         ReplicaFetchResult::Unavailable => {
@@ -351,7 +351,7 @@ impl CommitLog {
         let mut otherwise = RepairResult::Lost;
         let Some(sum) = self.sum_at(base, base)?.filter(|_| !is_full) else { return Ok(otherwise) };
         for member in self.members() {
-            match self.fetch(&member, base..base + sum.len as u64) {
+            match self.fetch(&member, base..base + sum.len as u64, true) {
                 ReplicaFetchResult::Bytes(bytes) if sum.matches(&bytes) => {
                     return Ok(RepairResult::Repaired);
                 }

@@ -21,7 +21,7 @@ use super::window::ReadableWindow;
 use crate::disk::{BlockingMode, DiskError, DiskResult};
 use crate::error::ReadError;
 use crate::record_check::{CrcChecks, RECORD_LEN_MAX, ValidationLevel, check};
-use crate::repair_source::ReplicaFetchResult;
+use crate::repair_source::{CopyRequest, ReplicaFetchResult};
 
 /// Maximum bytes of one fetched piece, unless a single record is longer.
 pub(crate) const FETCH_BYTES_MAX: usize = 1 << 20;
@@ -125,7 +125,7 @@ impl CommitLog {
     fn theirs(&self, member: &str, range: Range<u64>) -> DiskResult<Bytes> {
         let mut all = Vec::new();
         while range.start + (all.len() as u64) < range.end {
-            match self.fetch(member, range.start + all.len() as u64..range.end) {
+            match self.fetch(member, range.start + all.len() as u64..range.end, false) {
                 ReplicaFetchResult::Bytes(bytes) => all.extend_from_slice(&bytes),
                 ReplicaFetchResult::Unavailable if all.is_empty() => {
                     return Err(self.no_copy_now(range.start));
@@ -141,10 +141,17 @@ impl CommitLog {
     }
 
     /// Asks a member once. The answer has at least one byte, and none after `range`.
-    pub(super) fn fetch(&self, member: &str, range: Range<u64>) -> ReplicaFetchResult {
+    pub(super) fn fetch(
+        &self,
+        member: &str,
+        range: Range<u64>,
+        has_checksums: bool,
+    ) -> ReplicaFetchResult {
         let Some(others) = &self.other_copies else { return ReplicaFetchResult::Missing };
         let len = (range.end - range.start).min(FETCH_BYTES_MAX as u64) as usize;
-        match others.read(member, PhysicalOffset(range.start), len) {
+        match others
+            .read(member, CopyRequest { at: PhysicalOffset(range.start), len, has_checksums })
+        {
             ReplicaFetchResult::Bytes(bytes) if !(1..=len).contains(&bytes.len()) => {
                 ReplicaFetchResult::Missing
             }

@@ -13,7 +13,7 @@ use crate::disk::{BlockingMode, DiskResult};
 use crate::error::{ReadError, ReplicateError};
 use crate::file_names::is_storable_topic;
 use crate::log_end::{FlushCallback, LogProgressCallback};
-use crate::repair_source::ReplicaFetchResult;
+use crate::repair_source::{CopyRequest, ReplicaFetchResult};
 
 impl Store {
     /// Calls `tell` once after each round of requests of a connection that appended records
@@ -96,13 +96,13 @@ impl Store {
         }
     }
 
-    /// Returns up to `len` bytes from `at` on, and at most 1 MiB, for another broker whose copy is
-    /// damaged there. Returns only bytes that consumers may see, because later ones could be rolled
-    /// back.
-    pub fn bytes_for_copy(&self, at: PhysicalOffset, len: usize) -> ReplicaFetchResult {
-        let visible = self.end.visible();
-        if at.0 < visible {
-            return self.log.undamaged(at.0..visible.min(at.0.saturating_add(len as u64)));
+    /// Returns at most 1 MiB for another broker whose copy is damaged. A receiver without checksums gets only
+    /// bytes that consumers may see, because later ones could be rolled back.
+    pub fn bytes_for_copy(&self, request: CopyRequest) -> ReplicaFetchResult {
+        let CopyRequest { at, len, has_checksums } = request;
+        let end = if has_checksums { self.appended().0 } else { self.end.visible() };
+        if at.0 < end {
+            return self.log.undamaged(at.0..end.min(at.0.saturating_add(len as u64)));
         }
         if at < self.appended() {
             ReplicaFetchResult::Unavailable

@@ -11,12 +11,12 @@ use std::task::{Context, Poll, Waker};
 use super::FILE;
 use skua_protocol::record::NewRecord;
 use skua_protocol::sync::lock;
-use skua_protocol::{Millis, PhysicalOffset, QueueId};
+use skua_protocol::{Millis, QueueId};
 use skua_raft::{GroupError, LogHint, LogRead, PeerId, RaftNode, RaftOptions, RaftRole, log_hint};
 use skua_store::disk::{CrashKind, DiskFaults, SimDisk};
 use skua_store::{
-    AppendReceipt, ConfirmFuture, FileSize, RepairSource, ReplicaFetchResult, RetentionPolicy,
-    Store, StoreControl, StoreOptions,
+    AppendReceipt, ConfirmFuture, CopyRequest, FileSize, RepairSource, ReplicaFetchResult,
+    RetentionPolicy, Store, StoreControl, StoreOptions,
 };
 
 pub(crate) const TOPICS: [&str; 2] = ["TopicA", "TopicB"];
@@ -110,9 +110,9 @@ impl RepairSource for Others {
         lock(&self.1).keys().filter(|id| **id != self.0).map(u64::to_string).collect()
     }
 
-    fn read(&self, member: &str, at: PhysicalOffset, len: usize) -> ReplicaFetchResult {
+    fn read(&self, member: &str, request: CopyRequest) -> ReplicaFetchResult {
         let store = lock(&self.1)[&member.parse().expect("an id")].upgrade();
-        store.map_or(ReplicaFetchResult::Unavailable, |store| store.bytes_for_copy(at, len))
+        store.map_or(ReplicaFetchResult::Unavailable, |store| store.bytes_for_copy(request))
     }
 }
 

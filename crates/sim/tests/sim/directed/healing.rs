@@ -160,3 +160,24 @@ fn a_wrong_queue_entry_costs_no_delayed_message_and_no_transaction() {
         sim.within(120_000, "all messages", || broker.max_offset(TOPIC) == Some(10));
     });
 }
+
+/// That slave does not know yet how far its log is confirmed, and no master can tell it.
+#[test]
+fn the_only_replica_in_sync_heals_from_a_slave_that_has_just_restarted() {
+    scenario(|sim| {
+        let cluster = sim.controlled(2, "");
+        let master = cluster.wait_in_sync(2);
+        let slave = cluster.brokers.iter().find(|it| **it != master).expect("two brokers");
+        let right = fill(sim, &master);
+        sim.sleep(3000);
+        slave.kill();
+        cluster.wait_in_sync(1);
+        master.kill();
+        master.damage(&log_file(2), 25_000, &[7; 100]);
+        [slave, &master].into_iter().for_each(|it| it.remove("/store/consumequeue"));
+        slave.launch();
+        master.launch();
+        let master = cluster.wait_in_sync(2);
+        sim.until("all messages", || records(&master) == right);
+    });
+}

@@ -15,8 +15,8 @@ use skua_protocol::{Millis, PhysicalOffset, QueueId};
 use skua_seeds::Random;
 use skua_store::disk::{CrashKind, SimDisk};
 use skua_store::{
-    ConsumeQueueEntry, Disk, FileSize, IndexOptions, OpenError, ReadLimits, RepairSource,
-    ReplicaFetchResult, Store, StoreControl, StoreOptions, heal_log,
+    ConsumeQueueEntry, CopyRequest, Disk, FileSize, IndexOptions, OpenError, ReadLimits,
+    RepairSource, ReplicaFetchResult, Store, StoreControl, StoreOptions, heal_log,
 };
 
 use crate::common::{NOW, message, small_options};
@@ -55,14 +55,14 @@ impl RepairSource for Others {
         self.0.iter().map(usize::to_string).collect()
     }
 
-    fn read(&self, member: &str, at: PhysicalOffset, len: usize) -> ReplicaFetchResult {
+    fn read(&self, member: &str, request: CopyRequest) -> ReplicaFetchResult {
         let during_fetch = lock(&self.1.during_fetch).pop();
         if let Some(answer) = during_fetch {
             return answer();
         }
         let store = lock(&self.1.stores)[member.parse::<usize>().expect("a number")].upgrade();
         let store = store.filter(|_| !self.1.is_down.load(Ordering::Relaxed));
-        store.map_or(ReplicaFetchResult::Unavailable, |store| store.bytes_for_copy(at, len))
+        store.map_or(ReplicaFetchResult::Unavailable, |store| store.bytes_for_copy(request))
     }
 }
 
