@@ -11,7 +11,7 @@ use skua_broker::{Broker, BrokerOptions, ReplicaSetOptions, ScheduledTaskKind};
 use skua_config::{BrokerRole, Settings};
 use skua_ha::Replicas;
 use skua_protocol::Millis;
-use skua_raft::RaftOptions;
+use skua_raft::{LostWrites, RaftOptions};
 use skua_remoting::ServerCheck;
 use skua_store::{StoreControl, WorkerStep, check_start, check_tables};
 use tokio::sync::{Notify, watch};
@@ -582,8 +582,10 @@ async fn open_store(
     let copies =
         RepairPeers::of_broker(runtime, settings, &name_servers, address, replica_set.clone());
     let run = RunFacts::read(runtime, &options).with_context(cannot_open)?;
+    let lost = run.judge().lost;
+    options.has_all_writes = lost == LostWrites::None;
     if let Some(group) = &mut group {
-        group.lost_writes = run.judge().lost;
+        group.lost_writes = lost;
     }
     if let Some(group) = &group
         && let Err(error) = raft::prepare_store(runtime, group, &mut options)

@@ -40,6 +40,8 @@ pub(crate) struct InvalidOffset<'a> {
     pub last_timestamp: Millis,
     /// Why the record is invalid; empty if the bytes are zero.
     pub reason: &'a str,
+    /// The last run has lost no sector.
+    pub has_all_writes: bool,
 }
 
 /// The decision about an invalid offset.
@@ -87,10 +89,12 @@ pub(crate) fn judge(
     if last_run == LastShutdown::Closed || was_durable {
         return Ok(damage(Some(&next)));
     }
-    if is_unfinished(log, at.end)? {
+    // A process finishes each file before it writes to the next one.
+    let is_hole = at.has_all_writes && log.file_of(next.offset) != log.file_of(at.end);
+    if !is_hole && is_unfinished(log, at.end)? {
         return Ok(DamageVerdict::Tail { lost_sectors: false });
     }
-    if has_lost_sector(log, at.end..next.offset)? {
+    if !at.has_all_writes && has_lost_sector(log, at.end..next.offset)? {
         return Ok(DamageVerdict::Tail { lost_sectors: true });
     }
     Ok(damage(Some(&next)))

@@ -260,6 +260,9 @@ pub struct StoreOptions {
     pub broker_identity: Option<PathBuf>,
     /// If the log is damaged at or after this offset, it is cut there instead of reporting damage.
     pub void_from: Option<u64>,
+    /// The last run has lost no write, for example because only its process has crashed. Zeros between
+    /// whole records are then damage, and not sectors that a power cut has lost.
+    pub has_all_writes: bool,
     /// The start cuts the log here, at the start of a record, with all later entries in queues,
     /// index and timer. For a slave whose last records its master does not have.
     pub ends_at: Option<u64>,
@@ -322,6 +325,7 @@ impl StoreOptions {
             is_controlled: false,
             broker_identity: None,
             void_from: None,
+            has_all_writes: false,
             ends_at: None,
             read_whole_log: false,
             window_bytes: 8 << 20,

@@ -65,6 +65,8 @@ pub(crate) struct Recovery<'a> {
     pub confirmed: Option<u64>,
     /// If the log is damaged at or after this offset, it is cut there.
     pub void_from: Option<u64>,
+    /// See [`StoreOptions::has_all_writes`](crate::StoreOptions::has_all_writes).
+    pub has_all_writes: bool,
     /// The log is cut at this offset.
     pub ends_at: Option<u64>,
 }
@@ -282,7 +284,8 @@ impl Recovery<'_> {
             scan.what = "everything after the last entry of the group in the commit log";
             return Ok(false);
         }
-        let at = InvalidOffset { end, last_timestamp, reason: &scan.reason };
+        let (reason, has_all_writes) = (&*scan.reason, self.has_all_writes);
+        let at = InvalidOffset { end, last_timestamp, reason, has_all_writes };
         let damage = match damage::judge(self.log, &at, self.checkpoint, self.last_run)? {
             DamageVerdict::Tail { lost_sectors } => {
                 scan.what = if lost_sectors {

@@ -246,6 +246,7 @@ impl Store {
             on_damage: options.on_damage,
             confirmed,
             void_from: options.void_from,
+            has_all_writes: options.has_all_writes,
             ends_at: options.ends_at,
         };
         let recovered = recovery.run().inspect_err(|error| {

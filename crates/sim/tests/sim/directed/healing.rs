@@ -181,3 +181,32 @@ fn the_only_replica_in_sync_heals_from_a_slave_that_has_just_restarted() {
         sim.until("all messages", || records(&master) == right);
     });
 }
+
+/// Only a lost page cache loses sectors between whole records.
+#[test]
+fn zeros_in_the_log_are_damage_after_the_crash_of_a_process() {
+    scenario(|sim| {
+        let broker = sim.broker("");
+        broker.send_many(TOPIC, 10, 6200);
+        broker.kill();
+        broker.damage(&log_file(0), 32_768, &[0; 512]);
+        broker.launch();
+        let refusal = broker.refusal();
+        assert!(refusal.contains("skua store"), "{refusal}");
+    });
+}
+
+/// They look like an append that the crash has interrupted, but the later files show that they are not.
+#[test]
+fn zeros_at_the_end_of_an_earlier_file_are_no_torn_tail() {
+    scenario(|sim| {
+        let broker = sim.broker("");
+        broker.send_many(TOPIC, 30, 6200);
+        let hole = broker.consume(TOPIC, 0)[10].physical_offset as u64;
+        broker.kill();
+        broker.damage(&log_file(0), hole, &vec![0; (LOG_FILE_BYTES - hole) as usize]);
+        broker.launch();
+        let refusal = broker.refusal();
+        assert!(refusal.contains("skua store"), "{refusal}");
+    });
+}
