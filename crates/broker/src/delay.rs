@@ -114,7 +114,7 @@ impl DeliveryTimeRegressions {
             (self.next, self.deliver_at) = (first.queue_offset + 1, first.deliver_at);
         }
         for _ in 0..SEARCH_READS_MAX {
-            let entries = waiting(store, queue, &mut self.next);
+            let entries = waiting(store, queue, &mut self.next).unwrap_or_default();
             if entries.is_empty() {
                 return true;
             }
@@ -320,7 +320,9 @@ impl DelayLevels {
     ) -> i64 {
         let mut left = DELIVERIES_PER_STEP_MAX;
         while left > 0 {
-            let mut waiting = waiting(store, queue, next);
+            let Some(mut waiting) = waiting(store, queue, next) else {
+                return now.plus(RETRY_DELAY_MS).0;
+            };
             if waiting.is_empty() {
                 return NO_DEADLINE;
             }
@@ -466,7 +468,12 @@ impl DelayedMessage {
 }
 
 /// The waiting messages from `next` on. Moves `next` into the queue if it is outside.
-pub(crate) fn waiting(store: &Store, queue: QueueId, next: &mut i64) -> Vec<DelayedMessage> {
+/// `None` if the queue cannot be read now.
+pub(crate) fn waiting(
+    store: &Store,
+    queue: QueueId,
+    next: &mut i64,
+) -> Option<Vec<DelayedMessage>> {
     let mut entries = Vec::new();
     let limits = ReadLimits { max_messages: ENTRIES_PER_READ };
     let read = store.read(SCHEDULE_TOPIC, queue, *next, limits, &mut |entry| {
@@ -492,10 +499,13 @@ pub(crate) fn waiting(store: &Store, queue: QueueId, next: &mut i64) -> Vec<Dela
                 return waiting(store, queue, next);
             }
         }
-        ReadStatus::OffsetFoundNull => *next = read.next_offset,
+        ReadStatus::OffsetFoundNull => {
+            *next = read.next_offset;
+            return None;
+        }
         _ => {}
     }
-    entries
+    Some(entries)
 }
 
 /// Why a waiting message was not delivered.

@@ -6,8 +6,8 @@ use raft::eraftpb::{Entry, EntryType, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 use skua_protocol::PhysicalOffset;
 use skua_protocol::sync::lock;
-use skua_store::Store;
 use skua_store::disk::DiskResult;
+use skua_store::{DiskError, Store};
 
 use crate::cold_read::{ColdReads, ReadPurpose};
 use crate::conf_change::ConfChangeLog;
@@ -76,6 +76,8 @@ pub(crate) struct RaftLogStorage {
     /// The newest entry that was applied. The members in `state` include its change.
     pub applied: u64,
     pub cold: ColdReads,
+    /// The last read of entries for a peer has failed.
+    pub has_failed_read: bool,
 }
 
 impl RaftLogStorage {
@@ -204,7 +206,10 @@ impl RaftLogStorage {
         let mut entries = Vec::new();
         let mut bytes = 0_u64;
         for index in low..high {
-            let slot = self.index.slot(index).map_err(other)?;
+            let slot = match self.index.slot(index) {
+                Err(cause) if with_data => return Err(self.note_failed_read(&cause)),
+                slot => slot.map_err(other)?,
+            };
             let slot = slot.ok_or(StorageError::Unavailable)?;
             bytes += crate::log::DATA_HEADER_LEN as u64 + slot.data_len() as u64;
             if bytes > max && !entries.is_empty() {
@@ -233,10 +238,22 @@ impl RaftLogStorage {
                 {
                     return Err(StorageError::Compacted.into());
                 }
+                Err(GroupError::Read(skua_store::ReadError::Disk(cause))) if with_data => {
+                    return Err(self.note_failed_read(&cause));
+                }
                 Err(cause) => return Err(other(cause)),
             }
         }
+        self.has_failed_read &= !with_data;
         Ok(entries)
+    }
+
+    /// The library panics at all other errors. After this one, it tries again with the next heartbeat.
+    fn note_failed_read(&mut self, cause: &DiskError) -> raft::Error {
+        if !std::mem::replace(&mut self.has_failed_read, true) {
+            skua_coverage::warn!(%cause, "entries for a member that lags cannot be read now");
+        }
+        StorageError::LogTemporarilyUnavailable.into()
     }
 
     /// The change of the members in an entry.

@@ -125,7 +125,9 @@ impl ExpiryTracker<'_> {
             return Some(RetentionReason::PoppedMessages);
         }
         // A check point comes after its messages in the log, so it stays with them.
-        let mut popped = self.pops.first_in_flight();
+        let Some(mut popped) = self.pops.first_in_flight() else {
+            return Some(RetentionReason::PoppedMessages);
+        };
         popped.retain(|key, first| {
             let queue = queue_id(key.queue);
             self.tables.groups.contains(&key.group)

@@ -221,10 +221,12 @@ impl PopReviver<'_> {
         (0..self.pop.revivals.len()).filter_map(of_queue).min()
     }
 
-    /// The first message in each queue that a group has popped and not acknowledged. Reads the disk.
-    pub(super) fn first_in_flight(&self) -> HashMap<PoppedQueue, i64> {
-        let mut firsts = HashMap::new();
+    /// The first message in each queue that a group has popped and not acknowledged. `None` if a revive queue
+    /// cannot be read now. Reads the disk.
+    pub(super) fn first_in_flight(&self) -> Option<HashMap<PoppedQueue, i64>> {
+        let (mut firsts, mut has_all) = (HashMap::new(), true);
         let mut add = |revival: &ReviveQueueState| {
+            has_all &= !revival.is_unreadable;
             for (key, offset) in revival.first_open() {
                 let first = firsts.entry(key).or_insert(offset);
                 *first = offset.min(*first);
@@ -238,7 +240,7 @@ impl PopReviver<'_> {
         } else {
             self.read_revivals().iter().for_each(add);
         }
-        firsts
+        has_all.then_some(firsts)
     }
 
     /// Ends the invisible time of the messages in flight that are in these queues and before `end`,
@@ -393,6 +395,12 @@ impl PopReviver<'_> {
             self.commit_settled(now);
         }
         let mut next = None;
+        if self.pop.revivals.iter().any(|revival| lock(revival).is_unreadable) {
+            // No further entry may arrive that would cause the next read.
+            let at = now.plus(READ_DELAY_MS);
+            self.pop.read_at.fetch_min(at.0, Ordering::SeqCst);
+            next = Some(at);
+        }
         if due && !readable {
             *lock(&self.pop.barrier) = Some((end, time));
             next = Some(now.plus(DISPATCH_POLL_INTERVAL_MS));
@@ -444,7 +452,10 @@ impl PopReviver<'_> {
             let from = revival.next();
             let topic = &self.pop.revive_topic;
             let read = self.store.read(topic, queue_id, from, limits, &mut |_| true);
+            revival.is_unreadable =
+                read.status == ReadStatus::OffsetFoundNull && read.next_offset == from;
             match read.status {
+                _ if revival.is_unreadable => return true,
                 ReadStatus::Found => {
                     let mut rest = &read.body[..];
                     while let Ok(record) = Record::parse(rest) {

@@ -175,6 +175,8 @@ impl DueTimes {
 pub(crate) struct ReviveQueueState {
     /// The next offset to read in the revive queue.
     next: i64,
+    /// The last read has failed there, so further entries may follow.
+    pub is_unreadable: bool,
     /// Pending check points, by their offsets in the revive queue.
     pending: BTreeMap<i64, PendingCheckPoint>,
     by_key: HashMap<CheckPointKey, i64>,

@@ -101,6 +101,7 @@ impl RaftNode {
             state_file,
             applied: 0,
             cold: ColdReads::default(),
+            has_failed_read: false,
         };
         log.align_with_store(&root)?;
         let last = log.index.last();

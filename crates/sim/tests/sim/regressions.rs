@@ -189,3 +189,26 @@ fn copied_batches_are_served() {
 fn a_damaged_queue_id_costs_no_memory() {
     crate::seeds::judge(&SimulationPlan::of(17_445));
 }
+
+#[test]
+fn a_leader_outlives_a_failed_read_for_a_member_that_lags() {
+    crate::seeds::judge(&SimulationPlan::of(20_284));
+}
+
+/// A failed read in the chain of a timer slot skipped the rest of its piece.
+#[test]
+fn a_failed_read_loses_no_timer() {
+    crate::seeds::judge(&SimulationPlan::of(43_927));
+}
+
+/// The level took a failed read for the end of its queue, and waited for the next message.
+#[test]
+fn a_failed_read_does_not_stop_a_delay_level() {
+    crate::seeds::judge(&SimulationPlan::of(102_535));
+}
+
+/// The read for the filter failed, and the read for the answer did not.
+#[test]
+fn a_failed_read_lets_no_message_pass_a_filter() {
+    crate::seeds::judge(&SimulationPlan::of(106_943));
+}

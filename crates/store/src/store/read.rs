@@ -493,7 +493,8 @@ impl Store {
                 filter_state.buffer.clear();
                 match self.log.read_into(at, size, filter_state.wait, &mut filter_state.buffer) {
                     Ok(()) => filter_state.buffer.as_slice(),
-                    Err(ReadError::Disk(cause)) if cause.would_block() || cause.is_temporary() => {
+                    // The next read may succeed, and the record would then pass unchecked.
+                    Err(ReadError::Disk(cause)) if cause.would_block() || cause.hides_content() => {
                         return Err(cause);
                     }
                     Err(_) => return Ok(true),

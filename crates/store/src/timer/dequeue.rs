@@ -186,8 +186,9 @@ impl SlotDelivery {
             *self.sizes.entry(unit.topic_hash).or_default() += 1;
             self.deletes += u64::from(unit.deletes());
             at = unit.before;
+            // The next read may fail, and the count then goes on from here.
+            self.phase = DequeuePhase::Count(at);
         }
-        self.phase = DequeuePhase::Count(at);
         Ok(())
     }
 
@@ -227,23 +228,22 @@ impl SlotDelivery {
         };
     }
 
-    /// Reads the oldest piece that is not started. Returns false if there is none.
+    /// Reads the oldest piece that is not started. Returns false if there is none. An error changes nothing.
     fn load(&mut self, log: &mut TimerLog, options: &TimerOptions) -> DiskResult<bool> {
         let Some(at) = self.left.checked_sub(1) else { return Ok(false) };
-        self.left = at;
-        self.piece.clear();
-        let mut position = self.pieces[at];
+        let (mut position, mut piece) = (self.pieces[at], Vec::new());
         while position != NO_PREVIOUS_UNIT
-            && (self.piece.len() as u64) < UNITS_PER_CHUNK
+            && (piece.len() as u64) < UNITS_PER_CHUNK
             && let Some(unit) = self.unit(log, position, options)?
         {
             position = unit.before;
-            self.piece.push(unit);
+            piece.push(unit);
         }
-        if (self.piece.len() as u64) < UNITS_PER_CHUNK && position >= log.start() as i64 {
-            self.piece.clear();
+        if (piece.len() as u64) < UNITS_PER_CHUNK && position >= log.start() as i64 {
+            piece.clear();
             self.phase = DequeuePhase::Damaged;
         }
+        (self.left, self.piece) = (at, piece);
         Ok(true)
     }
 
@@ -393,7 +393,7 @@ impl Timer {
         match slot.phase {
             DequeuePhase::Count(from) => slot.count(work, from, &self.options),
             DequeuePhase::CollectKeys => {
-                if !slot.load(&mut work.log, &self.options)? {
+                if slot.piece.is_empty() && !slot.load(&mut work.log, &self.options)? {
                     slot.left = slot.pieces.len();
                     slot.phase = DequeuePhase::Deliver;
                     return Ok(());
@@ -413,17 +413,15 @@ impl Timer {
         now: Millis,
     ) -> DiskResult<()> {
         if slot.piece.is_empty() {
-            // An error may leave a part of the piece, so it is filtered in any case.
-            let loaded = slot.load(&mut work.log, &self.options);
+            if !slot.load(&mut work.log, &self.options)? {
+                slot.end_class();
+                return Ok(());
+            }
             let SlotDelivery { piece, sizes, class, .. } = slot;
             // A unit that was damaged after it was counted goes with the first class.
             let size =
                 |unit: &TimerUnit| sizes.get(&unit.topic_hash).or_else(|| sizes.values().min());
             piece.retain(|unit| size(unit).is_some_and(|size| size_class(*size) == *class));
-            if !loaded? {
-                slot.end_class();
-                return Ok(());
-            }
         }
         for _ in 0..DELIVERIES_PER_STEP {
             let Some(unit) = slot.piece.last().copied() else { return Ok(()) };
@@ -529,14 +527,13 @@ impl Timer {
     }
 }
 
-/// Collects the keys of the current piece's delete requests.
+/// Collects the keys of the current piece's delete requests. The piece stays after an error.
 fn collect_keys(
     slot: &mut SlotDelivery,
     work: &mut TimerWorkerState,
     messages: &dyn TimerMessageStore,
 ) -> DiskResult<()> {
-    let units = std::mem::take(&mut slot.piece);
-    for unit in units.iter().filter(|unit| unit.deletes()) {
+    for unit in slot.piece.iter().filter(|unit| unit.deletes()) {
         if !messages.record(unit.physical_offset, unit.size, &mut work.record)? {
             continue;
         }
@@ -549,6 +546,7 @@ fn collect_keys(
             slot.keys.insert(topic, key);
         }
     }
+    slot.piece.clear();
     Ok(())
 }
 

@@ -208,7 +208,7 @@ impl EscapeBacklog {
             let end = acting.store.max_offset(SCHEDULE_TOPIC, *queue).map_or(0, |end| end.0 as i64);
             let end = end.min(next.saturating_add(SCANNED_MESSAGES_MAX as i64));
             while *next < end {
-                let waiting = delay::waiting(acting.store, *queue, next);
+                let waiting = delay::waiting(acting.store, *queue, next).unwrap_or_default();
                 let count = waiting.iter().take_while(|entry| entry.deliver_at <= now.0).count();
                 let Some(last) = waiting[..count].last() else { break };
                 *next = last.queue_offset + 1;
