@@ -201,6 +201,12 @@ fn a_failed_read_loses_no_timer() {
     crate::seeds::judge(&SimulationPlan::of(43_927));
 }
 
+/// The repair of a queue multiplied it, which overflowed.
+#[test]
+fn a_damaged_queue_offset_causes_no_panic() {
+    crate::seeds::judge(&SimulationPlan::of(44_096));
+}
+
 /// The level took a failed read for the end of its queue, and waited for the next message.
 #[test]
 fn a_failed_read_does_not_stop_a_delay_level() {

@@ -296,7 +296,9 @@ impl ConsumeQueues {
 
     /// Returns queue offset and entry of a record.
     fn entry_of(&self, record: &Record<'_>, offset: u64) -> Option<(u64, RawQueueEntry)> {
-        let index = u64::try_from(record.queue_offset()).ok()?;
+        let index = u64::try_from(record.queue_offset())
+            .ok()
+            .filter(|at| *at <= super::QUEUE_OFFSET_MAX)?;
         let tags_code = tags_code(record, &self.delay_levels);
         Some((
             index,
