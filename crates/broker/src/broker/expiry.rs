@@ -119,7 +119,7 @@ impl ExpiryTracker<'_> {
             let is_needed = self.pops.first_unsettled().is_some_and(|first| first < end);
             return is_needed.then_some(RetentionReason::PoppedMessages);
         }
-        // A check point that waits for a slave is not in its revive queue yet.
+        // A check point that waits for the disk or for a slave is not in its revive queue yet.
         let mut held = self.tables.offsets.pops_after(self.store.dispatched()).into_iter();
         if !is_urgent && held.any(|(topic, queue, from)| is_before(&topic, queue_id(queue), from)) {
             return Some(RetentionReason::PoppedMessages);

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use skua_protocol::body::{PERM_READ, StrandedMessages, TopicConfig};
+use skua_protocol::names::RETRY_PREFIX;
 use skua_protocol::{PhysicalOffset, QueueId, QueueOffset};
 use skua_store::Store;
 
@@ -127,8 +128,18 @@ impl TopicQueues<'_> {
             }
         };
         for GroupProgress { topic, group, queues } in self.tables.offsets.all_progress() {
-            if self.tables.groups.contains(&group) {
-                queues.iter().for_each(|it| note(&topic, it.queue, it.committed));
+            if !self.tables.groups.contains(&group) {
+                continue;
+            }
+            queues.iter().for_each(|it| note(&topic, it.queue, it.committed));
+            // A push consumer commits in its retry topic only after it has read there.
+            let retries = format!("{RETRY_PREFIX}{group}");
+            let count = self.tables.topics.get(&retries).map(|it| it.config.read_queue_nums.get());
+            for queue in 0..count.unwrap_or(0) {
+                let key = GroupQueue { topic: &*retries, group: &*group, queue };
+                if self.tables.offsets.committed(key).is_none() {
+                    note(&retries, queue, 0);
+                }
             }
         }
         needed

@@ -710,14 +710,14 @@ impl PopReviver<'_> {
         } else {
             retry_topic_v1(topic, group)
         };
-        let is_new = !self.tables.topics.contains(&name);
+        // The offset protects the retries from expiry, so it goes into the log with the topic.
+        let key = GroupQueue { topic: &*name, group, queue: 0 };
+        if self.tables.offsets.committed(key).is_none() {
+            self.tables.offsets.commit(key, 0, now);
+        }
         self.metadata_log
             .ensure_own_topic(&name, now)
             .map_err(|error| ReviveError::Transient(error.to_string()))?;
-        let key = GroupQueue { topic: &*name, group, queue: 0 };
-        if is_new && self.tables.offsets.committed(key).is_none() {
-            self.tables.offsets.commit(key, 0, now);
-        }
         Ok(name)
     }
 

@@ -1,7 +1,8 @@
 //! Pops whose check points a group may still lose.
 //!
 //! A popped message is delivered again because its check point is in the log. A leader that loses
-//! its place may also lose the check point, and then the group must continue at the message.
+//! its place may also lose the check point, and then the group must continue at the message. Until the
+//! check point is dispatched, only this list keeps the message from expiring.
 
 use skua_protocol::PhysicalOffset;
 
@@ -12,7 +13,7 @@ use crate::group_queue::GroupQueue;
 /// pops of a queue are merged.
 const TRACKED_POPS_MAX: usize = 16;
 
-/// A pop whose check point was not agreed on when it was last looked at.
+/// A pop whose check point was not dispatched when it was last looked at.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct UncommittedPop {
     queue: i32,
@@ -52,21 +53,21 @@ impl ConsumerOffsets {
     }
 
     /// Notes that the messages from queue offset `from` on are popped. Call this before the next
-    /// offset is committed. `end` is the end of the check point in the log, and `confirmed` is how
-    /// far the group has agreed on the log.
+    /// offset is committed. `end` is the end of the check point in the log. Dispatch never passes the
+    /// confirmed offset, so earlier pops before `dispatched` are forgotten.
     pub(crate) fn note_pop(
         &self,
         GroupQueue { topic, group, queue }: GroupQueue<&str>,
         from: i64,
         end: PhysicalOffset,
-        confirmed: PhysicalOffset,
+        dispatched: PhysicalOffset,
     ) {
-        if confirmed >= end {
+        if dispatched >= end {
             return;
         }
         self.with_mut(group, topic, |progress| {
             let popped = &mut progress.popped;
-            popped.retain(|pop| pop.end > confirmed);
+            popped.retain(|pop| pop.end > dispatched);
             let is_full = popped.len() >= TRACKED_POPS_MAX;
             match popped.iter_mut().rfind(|pop| pop.queue == queue) {
                 Some(last) if is_full => (last.from, last.end) = (last.from.min(from), end),

@@ -190,9 +190,21 @@ fn a_damaged_queue_id_costs_no_memory() {
     crate::seeds::judge(&SimulationPlan::of(17_445));
 }
 
+/// The check point of a pop was not dispatched yet, so the file with its messages expired.
+#[test]
+fn a_file_does_not_expire_in_the_moment_of_a_pop() {
+    crate::seeds::judge(&SimulationPlan::of(35_930));
+}
+
 #[test]
 fn a_leader_outlives_a_failed_read_for_a_member_that_lags() {
     crate::seeds::judge(&SimulationPlan::of(20_284));
+}
+
+/// A power cut came between the new retry topic and the group's offset there.
+#[test]
+fn the_first_retry_of_a_pop_does_not_expire() {
+    crate::seeds::judge(&SimulationPlan::of(22_067));
 }
 
 /// A failed read in the chain of a timer slot skipped the rest of its piece.

@@ -390,8 +390,8 @@ fn take(
             !attempt.may_block,
             now,
         )?;
-        let (end, confirmed) = (broker.store.appended(), broker.store.confirmed());
-        broker.tables.offsets.note_pop(key, start, end, confirmed);
+        let (end, dispatched) = (broker.store.appended(), broker.store.dispatched());
+        broker.tables.offsets.note_pop(key, start, end, dispatched);
         broker.tables.offsets.commit(key, read.next_offset, now);
     }
     attempt.texts.add(topic, queue, start, &offsets);

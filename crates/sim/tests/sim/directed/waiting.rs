@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use skua_protocol::RequestCode::ConsumerSendMsgBack;
 use skua_sim::scenario::{Scenario, Server, body_of, message, request, scenario};
 
-use super::promote_by_hand;
+use super::{TOPIC, promote_by_hand};
 
 /// Milliseconds that messages wait. This is far longer than the change of the master takes.
 const WAITS_MS: i64 = 15_000;
@@ -122,5 +122,27 @@ fn what_waits_is_delivered_when_the_lead_of_a_group_is_moved_there_and_back() {
             }
             leader.clone()
         });
+    });
+}
+
+/// A group gets its offset in the retry topic only after it has read there.
+#[test]
+fn the_first_retry_of_a_group_is_unconsumed_data() {
+    scenario(|sim| {
+        let retries = "%RETRY%readers";
+        let broker = sim.broker(
+            "protectUnconsumedData=true fileReservedTime=0 deleteWhen=12 cleanResourceInterval=500",
+        );
+        broker.create_group("readers");
+        broker.create_topic(TOPIC, 1);
+        broker.create_topic(retries, 1);
+        broker.commit("readers", TOPIC, 0);
+        broker.send_many(retries, 1, 10);
+        broker.send_many(TOPIC, 70, 6200);
+        broker.commit("readers", TOPIC, 70);
+        sim.sleep(20_000);
+        assert_eq!(broker.min_offset(retries), Some(0));
+        broker.commit("readers", retries, 1);
+        sim.until("the expiry", || broker.min_offset(TOPIC) > Some(0));
     });
 }
