@@ -108,6 +108,10 @@ pub enum PromotionError {
          up to {FORMAT_VERSION_MAX}; start the release that wrote them, or a later one"
     )]
     Format(u32),
+    #[error(
+        "the queues of the deleted topic {0} cannot be removed; check the disk, or let another broker lead"
+    )]
+    DeletedTopic(String),
     #[error("the log has {appended} bytes, but only {dispatched} of them are dispatched to queues")]
     Behind { appended: u64, dispatched: u64 },
     #[error(transparent)]

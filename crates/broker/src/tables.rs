@@ -21,7 +21,7 @@ use skua_protocol::{Millis, PhysicalOffset, QueueId, json};
 use skua_store::Store;
 
 use crate::consumer_offsets::{self, ConsumerOffsets};
-use crate::deleted_topics::{self, DeletedTopics};
+use crate::deleted_topics::{self, DeletedTopics, DeletionOffsets};
 use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::group_queue::GroupQueue;
 use crate::group_table::GroupTable;
@@ -89,6 +89,8 @@ pub(crate) struct MetadataTables {
     pub mastered: AtomicU64,
     /// A copy of [`MetadataLogState::next`] for the pulls at a follower, which must not wait for the lock.
     pub followed: AtomicU64,
+    /// The deleted topics whose queues the disk has refused to empty, each with its place in the log.
+    pub unemptied: Mutex<DeletionOffsets>,
     /// The greatest [`REWIND_POSITION_FIELD`] that this follower was told.
     pub must_follow: AtomicU64,
     /// A copy of [`MetadataLogState::snapshot_due_at`] at a leader, for the dispatch.
@@ -179,6 +181,7 @@ impl MetadataTables {
             log: Mutex::new(MetadataLogState::from(saved.next)),
             mastered: AtomicU64::new(0),
             followed: AtomicU64::new(0),
+            unemptied: Mutex::default(),
             must_follow: AtomicU64::new(0),
             snapshot_due_at: AtomicU64::new(u64::MAX),
             in_files: saved.next,

@@ -514,6 +514,7 @@ impl MetadataLog<'_> {
             has_new_topics |= self.restore(log, restored);
         }
         self.publish(log, has_new_topics);
+        self.retry_deletions();
         if restores || next > from {
             self.scheduler.wake_to_save_offsets(self.clock.now());
         }
@@ -652,18 +653,35 @@ impl MetadataLog<'_> {
     }
 
     /// Applies a record or a whole state. Returns true if topics have changed.
-    fn apply(&self, change: MetadataRecord) -> bool {
+    fn apply(&self, mut change: MetadataRecord) -> bool {
         // A deletion before the log has no messages here, and its queues belong to a new topic.
         let log_begin = self.store.min_physical_offset().0;
         let new = self.tables.deleted_topics.new_in(&change).into_iter();
-        for (topic, position) in new.filter(|(_, position)| *position >= log_begin) {
+        let new = new.filter(|(_, position)| *position >= log_begin);
+        for (topic, position) in Vec::from_iter(new.map(|(topic, at)| (topic.to_owned(), at))) {
             // Otherwise this member would deliver the old messages if it led after the topic was
             // created again.
-            if let Err(error) = self.store.empty_deleted_topic(topic, PhysicalOffset(position)) {
+            lock(&self.tables.unemptied).remove(&topic);
+            if let Err(error) = self.store.empty_deleted_topic(&topic, PhysicalOffset(position)) {
                 skua_coverage::error!(%topic, %error, "the queues of a deleted topic are not empty");
+                // The next start also tries again, because the table lacks this deletion.
+                change.deletions.iter_mut().for_each(|it| _ = it.entries.remove(&topic));
+                lock(&self.tables.unemptied).insert(topic, position);
             }
         }
         self.tables.apply_logged(change)
+    }
+
+    /// Tries again to empty the queues of deleted topics. The caller holds the lock of the log.
+    fn retry_deletions(&self) {
+        let mut unemptied = lock(&self.tables.unemptied);
+        unemptied.retain(|topic, position| {
+            let emptied = self.store.empty_deleted_topic(topic, PhysicalOffset(*position));
+            emptied.map(|()| self.tables.deleted_topics.add(&[(topic, *position)])).is_err()
+        });
+        if !unemptied.is_empty() {
+            self.scheduler.wake_to_log_tables(self.clock.now());
+        }
     }
 
     /// Returns true if topics have changed.
@@ -709,6 +727,9 @@ impl MetadataLog<'_> {
             || log.source == MetadataSource::Unchecked && log.next() > 0
         {
             return Err(self.tables.unknown_format().unwrap_or(PromotionError::Tables));
+        }
+        if let Some(topic) = lock(&self.tables.unemptied).keys().next() {
+            return Err(PromotionError::DeletedTopic(topic.clone()));
         }
         let epoch = self.replication.transition(LogTransition::Open).or(epoch);
         log.lead(epoch);

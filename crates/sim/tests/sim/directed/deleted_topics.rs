@@ -338,3 +338,19 @@ fn the_last_answer_of_a_dead_name_server_ends_with_the_next_announcement() {
         sim.within(5000, "the topic at the other slave", || other.bodies(TOPIC).len() == 20);
     });
 }
+
+#[test]
+fn a_slave_repeats_a_deletion_that_its_disk_has_refused() {
+    scenario(|sim| {
+        let [master, slave] = sim.pair("ASYNC_MASTER", "slaveReadEnable=true");
+        fill(sim, &master, &slave);
+        sim.sleep(5000);
+        slave.fail_writes("/store/consumequeue", 3000);
+        delete(sim, &master, TOPIC);
+        slave.wait_logged("the queues of a deleted topic are not empty");
+        sim.sleep(5000);
+        master.switch_to(&slave);
+        slave.create_topic(TOPIC, 1);
+        assert_eq!(slave.bodies(TOPIC), [""; 0]);
+    });
+}
