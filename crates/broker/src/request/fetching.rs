@@ -81,7 +81,8 @@ pub(super) async fn until_fetched<T>(
     let ends = now().plus(TOTAL_FETCH_TIMEOUT_MS);
     loop {
         let _pins = pending.wait().await?;
-        pending = match attempt() {
+        // An attempt may also read the local disk.
+        pending = match block_in_place(&mut attempt) {
             Ok(result) => return Ok(result),
             Err(_) if now() >= ends => {
                 skua_coverage::mark!("a request needs too many fetches");

@@ -148,7 +148,7 @@ pub(crate) fn attempt(
     }
     // A new group must be in the log before its check points. Otherwise a power cut could keep only
     // those, and their messages would not be delivered again.
-    if broker.tables.has_config_changes() {
+    if broker.tables.has_config_changes() && !broker.role.is_slave() {
         broker.metadata_log().log_tables(now);
     }
     // The first queue changes with each pop, and so does the order of the topic and its retry
