@@ -18,6 +18,7 @@ use tokio::sync::watch;
 
 use crate::last_run::{LastRun, Verdict};
 use crate::replica_set::ReplicaSet;
+use crate::replication::from_slaves::SLAVE_CONNECT_TIMEOUT_MS;
 use crate::runtime::{Instant, Runtime};
 
 /// The longest time for which a handover lets requests wait before a successor is ready. Clients give
@@ -298,6 +299,10 @@ impl RoleChanger {
         let _step = lock(&self.step);
         // An election may have ended the epoch meanwhile.
         if matches!(result, Err(HandoverError::NothingDone(_))) && self.led_epoch() == Some(epoch) {
+            if !self.is_elected {
+                // The slave may have closed its link for the takeover.
+                self.broker.await_slaves(self.runtime.monotonic().plus(SLAVE_CONNECT_TIMEOUT_MS));
+            }
             self.broker.resume_accepting(self.runtime.now());
             skua_coverage::warn!("the role was not moved, so this broker accepts requests again");
         }

@@ -197,6 +197,11 @@ fn a_file_does_not_expire_in_the_moment_of_a_pop() {
 }
 
 #[test]
+fn sends_wait_for_the_slave_after_a_failed_handover() {
+    crate::seeds::judge(&SimulationPlan::of(23_131));
+}
+
+#[test]
 fn a_leader_outlives_a_failed_read_for_a_member_that_lags() {
     crate::seeds::judge(&SimulationPlan::of(20_284));
 }
