@@ -242,6 +242,9 @@ impl Broker {
             metadata_log.stop_leading_tables();
             return taken;
         }
+        if may_lack_records {
+            *lock(&self.pop.last_loss) = Some((now, end));
+        }
         let pauses = may_lack_records && self.settings().broker.pause_after_loss_ms > 0;
         self.tables.pause.lead(pauses.then_some(end));
         if let Some(log_end) = self.tables.pause.log_end().filter(|_| pauses) {

@@ -63,6 +63,8 @@ pub(crate) struct PopState {
     pub recovery: Mutex<PopRecovery>,
     /// False until that work is done. Pops get no messages meanwhile.
     pub is_recovered: AtomicBool,
+    /// When this broker last became master with a log that may lack records, and the end of that log.
+    pub last_loss: Mutex<Option<(Millis, PhysicalOffset)>>,
     /// Counts check points, to choose the revive queue.
     turn: AtomicU32,
     users: GroupUsers,
@@ -81,6 +83,7 @@ impl PopState {
             unconfirmed: Mutex::new(None),
             recovery: Mutex::default(),
             is_recovered: AtomicBool::new(false),
+            last_loss: Mutex::new(None),
             turn: AtomicU32::new(0),
             users: GroupUsers::default(),
             stripes: (0..LOCK_STRIPES).map(|_| Mutex::default()).collect(),

@@ -5,11 +5,13 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use bytestring::ByteString;
+use skua_protocol::blocking::block_in_place;
 use skua_protocol::body::{BatchAck, BatchAckBody};
 use skua_protocol::request::{
     AckMessage, ChangeMessageInvisibleTime, ChangeMessageInvisibleTimeResponse, CheckReceipt,
 };
 use skua_protocol::service::{Peer, ServiceOutcome};
+use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, ResponseCode, json, names};
 
 use super::bounds::{high_watermark_of, min_of};
@@ -24,7 +26,7 @@ use crate::pop::order::OrderedAckResult;
 use crate::pop::receipt::{ORDERED_REVIVE_QUEUE_ID, ReceiptHandle, real_topic, shortened};
 use crate::pop::record::{Ack, CheckPoint, ReviveEntry, changed};
 use crate::runtime::ScheduledTaskKind;
-use crate::topic_table::Topic;
+use crate::topic_table::{Topic, queue_id};
 
 /// Maximum number of messages that one item of a batch may acknowledge.
 const BATCH_ACK_MESSAGES_MAX: usize = 4096;
@@ -306,6 +308,9 @@ pub(crate) fn change_invisible_time(call: &RequestContext<'_>, request: Command)
     if receipt.is_ordered() {
         return call.blocking(move |broker| Ok(change_ordered(broker, &header, &receipt, now)));
     }
+    if is_of_lost_message(broker, &header, &receipt) {
+        return ServiceOutcome::Reply(unchanged(Command::response(ResponseCode::NoMessage)));
+    }
     // Only a master knows all acknowledgements, and it keeps its role until its requests are done.
     let is_checked = header.only_in_flight == Some(true) && call.is_in_flight;
     let keeps_receipt = is_checked && header.keep_receipt == Some(true);
@@ -324,6 +329,20 @@ pub(crate) fn change_invisible_time(call: &RequestContext<'_>, request: Command)
             Some(pending) if keeps_receipt => renew(broker, &header, &receipt, pending, now),
             Some(_) => replace_check_point(broker, &header, &receipt, false, now),
         })
+    })
+}
+
+/// Whether the receipt is from before a loss, and a newer message has its offset now. A new check point
+/// would deliver that message once more.
+fn is_of_lost_message(
+    broker: &Broker,
+    header: &ChangeMessageInvisibleTime,
+    receipt: &ReceiptHandle,
+) -> bool {
+    let loss = lock(&broker.pop.last_loss).filter(|(at, _)| receipt.pop_time < at.0);
+    loss.is_some_and(|(_, log_end)| {
+        let end = || broker.loss_guard().end_at(&header.topic, queue_id(header.queue_id), log_end);
+        block_in_place(end).is_some_and(|end| header.offset >= end.0 as i64)
     })
 }
 

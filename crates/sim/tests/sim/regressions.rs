@@ -224,6 +224,12 @@ fn a_damaged_queue_offset_causes_no_panic() {
     crate::seeds::judge(&SimulationPlan::of(44_096));
 }
 
+/// The receipt brought back the new message that had got the lost one's offset.
+#[test]
+fn the_receipt_of_a_lost_message_changes_no_invisible_time() {
+    crate::seeds::judge(&SimulationPlan::of(42_836));
+}
+
 /// The level took a failed read for the end of its queue, and waited for the next message.
 #[test]
 fn a_failed_read_does_not_stop_a_delay_level() {
