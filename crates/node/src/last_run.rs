@@ -157,6 +157,16 @@ impl RunFacts {
         Judgement { verdict: if stays { earlier } else { Verdict::MayHaveLost }, ..loss(cause) }
     }
 
+    /// Makes the copy of a stopped store this broker's own. Call this before the store is opened, because
+    /// a crash in the start would otherwise leave what looks like the copy of a running store.
+    pub(crate) fn adopt_copy(&self, runtime: &Runtime, settings: &Settings) {
+        let judged = self.judge();
+        if self.is_copy() && judged.lost == LostWrites::None {
+            let run = LastRun::new(runtime, settings, self.page_cache.clone(), judged.verdict);
+            LastRun { shows_unflushed: false, ..run }.record();
+        }
+    }
+
     /// True if `lastRun` exists, but no broker has written it in this folder.
     pub(crate) fn is_copy(&self) -> bool {
         let own = format!("{:x}", self.identity);
@@ -171,8 +181,16 @@ pub(crate) struct LastRun {
     page_cache: Option<String>,
     shows_unflushed: bool,
     verdict: Mutex<Verdict>,
-    /// The verdict that this run has written. Locked during a write.
-    written: Mutex<Option<Verdict>>,
+    /// Locked during a write.
+    file: Mutex<FileState>,
+}
+
+/// The result of this run's last write.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FileState {
+    Unwritten,
+    Failed,
+    Written(Verdict),
 }
 
 impl LastRun {
@@ -191,7 +209,7 @@ impl LastRun {
             shows_unflushed: keys.flush_disk_type == FlushDiskType::AsyncFlush
                 || keys.read_un_committed,
             verdict: Mutex::new(verdict),
-            written: Mutex::default(),
+            file: Mutex::new(FileState::Unwritten),
         }
     }
 
@@ -218,18 +236,27 @@ impl LastRun {
         self.set(Some(self.verdict()).filter(|it| it.needs_pause()).unwrap_or(Verdict::Behind))
     }
 
-    /// Waits for the disk, and returns false if that fails. The verdict then counts only for this run,
-    /// because consumers must be served from a full disk, too.
+    /// Waits for the disk, and returns false if that fails. The verdict then counts only for this run until
+    /// a [`retry`](Self::retry) succeeds, because consumers must be served from a full disk, too.
     pub(crate) fn set(&self, verdict: Verdict) -> bool {
-        let mut written = lock(&self.written);
+        let mut file = lock(&self.file);
         *lock(&self.verdict) = verdict;
-        if *written != Some(verdict) {
+        if *file != FileState::Written(verdict) {
             let result = self.write(verdict).inspect_err(|error| {
                 skua_coverage::warn!(%error, "the next start may not notice a loss of messages");
             });
-            *written = result.is_ok().then_some(verdict);
+            *file = result.map_or(FileState::Failed, |()| FileState::Written(verdict));
         }
-        written.is_some()
+        *file != FileState::Failed
+    }
+
+    /// Writes the verdict again if that has failed. Waits for the disk.
+    pub(crate) fn retry(&self) {
+        let mut file = lock(&self.file);
+        let verdict = self.verdict();
+        if *file == FileState::Failed && self.write(verdict).is_ok() {
+            *file = FileState::Written(verdict);
+        }
     }
 
     /// Each write makes a new file, so that a copy of an earlier one cannot have its identity.

@@ -288,7 +288,7 @@ impl BrokerNode {
         ];
         let mut threads = runtime.spawn_workers(&store)?;
         for work in ScheduledTaskKind::ALL {
-            let step = timed_work(work, broker.clone(), outbound.clone(), ends_timed_work.clone());
+            let step = timed_work(work, &role, outbound.clone(), ends_timed_work.clone());
             threads.push(runtime.spawn_thread(work.thread_name(), step)?);
         }
 
@@ -530,8 +530,10 @@ impl OpenedStore {
         if let Some(set) = self.replica_set.as_ref().filter(|_| role == ConfiguredRole::Master) {
             let noted = self.copies.count();
             // A copy can be older than the first slave.
-            let may_have_slaves = noted.is_some() || self.run.is_copy();
-            let was_in_pair = may_have_slaves || self.run.judge().verdict == Verdict::Slave;
+            let verdict = self.run.judge().verdict;
+            let may_have_slaves =
+                noted.is_some() || self.run.is_copy() || verdict == Verdict::Copied;
+            let was_in_pair = may_have_slaves || verdict == Verdict::Slave;
             let ask_epochs = async {
                 if was_in_pair {
                     PeerEpochs::ask(&self.slaves, &self.copies, set, &[]).await
@@ -582,6 +584,7 @@ async fn open_store(
     let copies =
         RepairPeers::of_broker(runtime, settings, &name_servers, address, replica_set.clone());
     let run = RunFacts::read(runtime, &options).with_context(cannot_open)?;
+    run.adopt_copy(runtime, settings);
     let lost = run.judge().lost;
     options.has_all_writes = lost == LostWrites::None;
     if let Some(group) = &mut group {
@@ -633,15 +636,19 @@ async fn open_store(
 /// Runs one kind of the broker's timed work at each of its deadlines, and when the broker asks for it.
 fn timed_work(
     work: ScheduledTaskKind,
-    broker: Arc<Broker>,
+    role: &RoleChanger,
     outbound: Arc<OutboundCalls>,
     ends: Arc<AtomicBool>,
 ) -> WorkerStep {
+    let (broker, last_run) = (role.broker.clone(), role.last_run.clone());
     let runtime = outbound.runtime.clone();
     let mut offset_ms = clock_offset_ms(&runtime);
     Box::new(move |context| {
         if work == ScheduledTaskKind::Deliveries {
             warn_of_clock_jump(&runtime, &mut offset_ms);
+        }
+        if work == ScheduledTaskKind::Upkeep {
+            last_run.retry();
         }
         outbound.timed_work[work as usize].register(context.waker());
         if ends.load(Ordering::SeqCst) {

@@ -62,7 +62,7 @@ pub(super) async fn longer_log(
     let silence = logs.into_iter().find_map(Result::err);
     let silence = silence.filter(|_| (may_have_lost || end == 0) && epoch > 1);
     // Without a loss, the further records of a replica were never confirmed, so no consumer has them.
-    let is_loss = may_have_lost && (best.is_some() || silence.is_some());
+    let is_loss = may_have_lost && best.is_some();
     if let Some(error) = silence {
         if runtime.elapsed(elected_at) < Duration::from_millis(wait_ms) {
             return Err(error.context(format!(

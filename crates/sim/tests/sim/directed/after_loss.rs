@@ -284,6 +284,55 @@ fn a_handover_does_not_begin_the_pause_again() {
 }
 
 #[test]
+fn a_crash_in_the_first_start_of_a_moved_store_pauses_nobody() {
+    for calls in (0..120).step_by(7) {
+        scenario(|sim| {
+            let broker = sim.broker("flushDiskType=SYNC_FLUSH");
+            let old = send(&broker, "old", 3);
+            broker.stop();
+            broker.restore(&broker.files("/store"));
+            broker.cut_power_in(calls, 10);
+            broker.launch();
+            sim.sleep(5000);
+            sim.until("the messages", || broker.is_ready() && broker.bodies(TOPIC) == old);
+            assert_eq!(broker.logged(PAUSE), 0);
+        });
+    }
+}
+
+#[test]
+fn a_moved_store_that_is_elected_beside_a_silent_replica_pauses_nobody() {
+    scenario(|sim| {
+        let cluster = sim.controlled(2, "maxWaitForReplicasMillis=5000");
+        let master = cluster.wait_in_sync(2);
+        master.wait_send(TOPIC);
+        cluster.brokers.iter().filter(|it| **it != master).for_each(Server::kill);
+        cluster.wait_in_sync(1);
+        master.stop();
+        master.restore(&master.files("/store"));
+        master.launch();
+        master.wait_send(TOPIC);
+        assert_eq!(master.logged(PAUSE), 0);
+    });
+}
+
+#[test]
+fn a_slave_that_took_over_while_it_could_not_write_its_verdict_pauses_nobody_later() {
+    scenario(|sim| {
+        let [master, slave] = sim.pair("ASYNC_MASTER", "");
+        send(&master, "old", 3);
+        master.wait_followed();
+        slave.fail_writes("/store/lastRun.tmp", 5000);
+        master.switch_to(&slave);
+        assert!(slave.logged("the next start may not notice a loss") > 0);
+        sim.sleep(10_000);
+        slave.crash();
+        slave.wait_send(TOPIC);
+        assert_eq!(slave.logged(PAUSE), 0);
+    });
+}
+
+#[test]
 fn a_replaced_master_serves_again_only_as_its_error_says() {
     for keeps_running in [false, true] {
         scenario(|sim| {
