@@ -89,6 +89,8 @@ pub(crate) struct MetadataTables {
     pub mastered: AtomicU64,
     /// A copy of [`MetadataLogState::next`] for the pulls at a follower, which must not wait for the lock.
     pub followed: AtomicU64,
+    /// Since its start, this broker has led, or has taken its tables from a snapshot in the log.
+    pub knows_pause: AtomicBool,
     /// The deleted topics whose queues the disk has refused to empty, each with its place in the log.
     pub unemptied: Mutex<DeletionOffsets>,
     /// The greatest [`REWIND_POSITION_FIELD`] that this follower was told.
@@ -181,6 +183,7 @@ impl MetadataTables {
             log: Mutex::new(MetadataLogState::from(saved.next)),
             mastered: AtomicU64::new(0),
             followed: AtomicU64::new(0),
+            knows_pause: AtomicBool::new(false),
             unemptied: Mutex::default(),
             must_follow: AtomicU64::new(0),
             snapshot_due_at: AtomicU64::new(u64::MAX),

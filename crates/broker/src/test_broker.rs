@@ -416,7 +416,7 @@ impl TestBroker {
         let Broker { clock, tables, role, .. } = &*self.broker;
         for _ in 0..2 {
             clock.log_tables.set(self.now);
-            self.broker.metadata_log().run_tables(false, 0, self.now);
+            self.broker.metadata_log().run_tables(false, self.now);
             self.store.flush_now().expect("nothing fails on this disk");
             self.dispatch();
         }

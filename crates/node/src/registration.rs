@@ -272,7 +272,7 @@ async fn count_pauses(parts: RegistrarDependencies, reached: Arc<RegistrationSta
         runtime.sleep_until(began + PROBE_INTERVAL).await;
         // A process that was frozen has served nobody meanwhile.
         let ms = (runtime.elapsed(began).as_millis() as u64).min(PROBE_TIMEOUT_MS);
-        broker.count_pause(ms, answers || !reached.is_configured, runtime.now());
+        broker.count_pause(ms, answers || !reached.is_configured).await;
     }
 }
 

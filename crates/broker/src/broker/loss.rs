@@ -3,13 +3,15 @@
 //! Old offsets are in two places. The saved ones are corrected before their queue is used. Consumers
 //! bring the others during the [pause](crate::tables::pause).
 
+use std::sync::atomic::Ordering;
+
 use skua_protocol::names::METADATA_TOPIC;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use skua_store::{DiskError, Store};
 
 use crate::delay::DelayLevels;
 use crate::group_queue::GroupQueue;
-use crate::role::RoleState;
+use crate::role::{Role, RoleState};
 use crate::tables::{METADATA_QUEUE_ID, MetadataTables, records_in};
 
 const OFFSETS_CORRECTED_TEXT: &str =
@@ -22,10 +24,32 @@ impl super::Broker {
     }
 
     /// Reports that `ms` of a pause have passed, and whether a name server that knows this broker has
-    /// answered in them.
-    pub fn count_pause(&self, ms: u64, is_registered: bool, now: Millis) {
-        self.tables.pause.count(ms, is_registered);
-        self.clock.wake_at(crate::ScheduledTaskKind::Tables, now);
+    /// answered in them. Ends the pause when its time is over.
+    pub async fn count_pause(&self, ms: u64, is_registered: bool) {
+        let (pause, slave) = (&self.tables.pause, self.slave());
+        let pause_ms = self.settings().broker.pause_after_loss_ms.unsigned_abs();
+        let is_over = pause.count(ms, is_registered) >= pause_ms;
+        // No record will end the pause of such a slave, perhaps for days.
+        let is_alone =
+            slave.follows_java() || !self.replica_set.has_elections && !slave.sees_master();
+        match self.role() {
+            Role::Slave(_) if !is_alone => pause.leave_to_master(),
+            Role::Slave(_) if is_over => pause.release(),
+            Role::Master if is_over => _ = self.end_pause().await,
+            _ => {}
+        }
+    }
+
+    /// Consumers get the new messages only when no failure can undo the end of the pause, because a pause
+    /// that returned would send them back to its beginning.
+    async fn end_pause(&self) -> Option<()> {
+        let epoch = self.metadata_log().led_epoch()?;
+        self.tables.pause.note_end();
+        let end = self.metadata_log().log_for_answer(false).ok()?;
+        self.store.flushed(end).await.ok()?;
+        self.store.confirmed_when(end, epoch).await.ok()?;
+        self.tables.pause.release_if_ended();
+        Some(())
     }
 }
 
@@ -55,6 +79,16 @@ impl ConsumerOffsetGuard<'_> {
             self.store.physical_offset(METADATA_TOPIC, METADATA_QUEUE_ID, QueueOffset(read))
         });
         unread.flatten().into_iter().chain(self.tables.pause.log_end()).min()
+    }
+
+    /// Whether this is a replica that still has the tables of its files, although its log has more to
+    /// say. No file has the pause, so it must serve no pull.
+    #[inline]
+    pub(crate) fn may_miss_pause(&self) -> bool {
+        let Self { store, tables, .. } = self;
+        !tables.knows_pause.load(Ordering::SeqCst)
+            && (store.dispatched().0 < store.recovered().end.min(store.appended().0)
+                || tables.records_read() < records_in(store))
     }
 
     /// The queue offset after the last message before `position`. May read the disk.

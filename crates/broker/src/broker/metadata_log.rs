@@ -29,7 +29,7 @@ use crate::group_queue::GroupQueue;
 use crate::identity::BrokerIdentity;
 use crate::replica_set::ReplicaSetOptions;
 use crate::replication::{LogTransition, Need, Replication};
-use crate::role::{PromotionError, Role, RoleState};
+use crate::role::{PromotionError, RoleState};
 use crate::runtime::ScheduledTaskKind;
 use crate::settings::LiveSettings;
 use crate::table_change::{
@@ -291,34 +291,15 @@ impl MetadataLog<'_> {
         }
     }
 
-    /// Writes collected changes to the log, or applies the changes in it. Ends a pause that has lasted
-    /// for `pause_ms`. Returns when to call this again.
-    pub(crate) fn run_tables(
-        &self,
-        sees_master: bool,
-        pause_ms: i64,
-        now: Millis,
-    ) -> Option<Millis> {
-        let monotonic = self.clock.monotonic(now);
-        let (role, pause) = (self.role.get(), &self.tables.pause);
-        match role {
-            Role::Slave(_) if sees_master && !self.follows_java() => pause.leave_to_master(),
-            Role::Master | Role::Slave(_) => {
-                pause.end_if_due(role == Role::Master, pause_ms.unsigned_abs())
-            }
-            Role::Neither(_) => {}
-        }
-        if role == Role::Master {
-            // At once, because a pause that began again would send consumers back.
-            if self.tables.pause.has_changes() {
-                self.log_tables(now);
-            }
+    /// Writes collected changes to the log, or applies the changes in it. Returns when to call this again.
+    pub(crate) fn run_tables(&self, sees_master: bool, now: Millis) -> Option<Millis> {
+        if self.role.is_master() {
             self.tables.progress.sample(self.delay, self.store);
             if self.tables.has_changes() {
                 self.scheduler.wake_to_log_tables(now);
             }
         } else if sees_master {
-            self.drop_own_entries(monotonic);
+            self.drop_own_entries(self.clock.monotonic(now));
         }
         self.clock.log_tables.run_due(LINGER_MS, now, || self.write_or_follow_tables(now))
     }
@@ -457,9 +438,6 @@ impl MetadataLog<'_> {
             self.scheduler.wake_to_save_offsets(self.clock.now());
         } else if is_current {
             self.follow_tables(&mut log, 0);
-        } else if let Some((mut whole, _)) = self.read_snapshot(records).and_then(|it| it.whole) {
-            // The files are newer, but no file has the pause.
-            self.tables.pause.apply_logged(&mut whole);
         }
         Ok(log.source == MetadataSource::Log)
     }
@@ -594,7 +572,9 @@ impl MetadataLog<'_> {
                  ignored; to use them, create the file config/useFiles before a start"
             );
         }
-        self.apply(whole)
+        let has_new_topics = self.apply(whole);
+        self.tables.knows_pause.store(true, Ordering::SeqCst);
+        has_new_topics
     }
 
     /// Gives the valid records in `range` to `visit`. Returns the offset of the first record that it
@@ -733,6 +713,7 @@ impl MetadataLog<'_> {
         }
         let epoch = self.replication.transition(LogTransition::Open).or(epoch);
         log.lead(epoch);
+        self.tables.knows_pause.store(true, Ordering::SeqCst);
         self.tables.must_follow.store(0, Ordering::SeqCst);
         self.tables.snapshot_wanted_from.store(0, Ordering::SeqCst);
         self.tables.mastered.store(epoch.map_or(0, |epoch| epoch.0), Ordering::SeqCst);

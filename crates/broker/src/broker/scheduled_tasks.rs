@@ -160,9 +160,7 @@ impl Broker {
             }
             ScheduledTaskKind::Deliveries => self.run_fenced(Self::deliver_due, now),
             ScheduledTaskKind::Tables => {
-                let pause_ms = self.settings().broker.pause_after_loss_ms;
-                let next =
-                    self.metadata_log().run_tables(self.slave().sees_master(), pause_ms, now);
+                let next = self.metadata_log().run_tables(self.slave().sees_master(), now);
                 earlier(next, self.transactions.load_due(&self.transaction_context(), now))
             }
             ScheduledTaskKind::Upkeep => self.run_fenced(Self::run_upkeep, now),

@@ -19,10 +19,12 @@ use skua_store::{ConsumeQueueEntry, ExtraFilters, ReadLimits, ReadResult, ReadSt
 use skua_tiered::PendingRead;
 use tokio::sync::oneshot;
 
-use super::bounds::{READ_RETRY_DELAY_MS, check_read, end_of, high_watermark_of, min_of};
+use super::bounds::{
+    READ_RETRY_DELAY_MS, check_read, end_of, first_paused, high_watermark_of, min_of,
+};
 use super::context::RequestContext;
-use super::fetching;
 use super::retries::RetryUser;
+use super::{fetching, forward};
 use crate::broker::Broker;
 use crate::broker::messages::MessageReader;
 use crate::broker::metadata_log::COMMIT_TIMEOUT_MS;
@@ -76,6 +78,12 @@ pub(crate) fn pull(call: &RequestContext<'_>, request: Command) -> ServiceOutcom
         Ok(header) => header,
         Err(error) => return refuse(&RequestError::from(error)),
     };
+    if leaves_way_back_to_master(broker)
+        && first_paused(broker, &header.topic, header.queue_id)
+            .is_some_and(|first| header.queue_offset > first)
+    {
+        return forward::serve(call, request);
+    }
     let user = RetryUser::of(broker, &request, &header.topic, || sender(&**peer, &request));
     if broker
         .tables
@@ -99,16 +107,29 @@ fn start(
     now: Millis,
     may_block: bool,
 ) -> ServiceOutcome {
-    let pull = match check(broker, peer, code, header, now) {
+    let mut pull = match check(broker, peer, code, header, now) {
         Ok(pull) => PullRequest { retry_user: retry_user.map(Box::new), ..pull },
         Err(error) => return refuse(&error),
     };
+    if header.sys_flag & PULL_SUBSCRIPTION == 0 {
+        pull.filter = match filter_of_group(broker, peer, &pull.group, header, now) {
+            Ok(filter) => filter,
+            // The heartbeat with the subscription may come only after the pause.
+            Err(error) => match way_back(broker, &pull) {
+                Some(to) => return ServiceOutcome::Reply(sent_to(broker, &pull, to, now)),
+                None => return refuse(&error),
+            },
+        };
+    }
     let most = broker.settings().broker.max_messages_per_second_of_group;
     if let Err(exceeded) = broker.limits.may_get(&pull.group.group_name, most, now) {
         return refuse(&RequestError::PullRateLimited(exceeded));
     }
     let is_long = !may_block && is_long(broker, &pull);
-    if broker.slave().has_old_queues() || broker.lacks_deletion_of(&header.topic) {
+    if broker.slave().has_old_queues()
+        || broker.loss_guard().may_miss_pause()
+        || broker.lacks_deletion_of(&header.topic)
+    {
         return unavailable(broker, &pull, QueueUnavailable::Stale, now);
     }
     if may_block {
@@ -185,6 +206,7 @@ fn refuse(error: &RequestError) -> ServiceOutcome {
     ServiceOutcome::Reply(answer)
 }
 
+/// The result has no filter yet, unless the request brings its subscription.
 fn check(
     broker: &Broker,
     peer: &Arc<dyn Peer>,
@@ -246,7 +268,7 @@ fn check(
         broker.clients().note_subscription((name, &header.topic), wants, now);
         filter
     } else {
-        filter_of_group(broker, peer, &group, header, now)?
+        MessageFilter::All
     };
     if settings.broker.reject_pull_consumer_enable {
         check_not_pull_consumer(broker, peer, name)?;
@@ -397,11 +419,19 @@ fn if_still_master(
     }))
 }
 
+/// A replica may not know yet that a pause is over. Only a pair can be without a master for long.
+fn leaves_way_back_to_master(broker: &Broker) -> bool {
+    broker.replica_set.has_elections && !broker.is_master()
+}
+
 /// If the pull asks for an offset from before a loss, returns where the consumer must go back to, and
 /// the status for the answer.
 fn way_back(broker: &Broker, pull: &PullRequest) -> Option<(i64, ReadStatus)> {
     let GroupQueue { topic, group, queue } = pull.group_queue();
     let end = broker.loss_guard().paused_end(topic, queue).filter(|end| pull.from > *end)?;
+    if leaves_way_back_to_master(broker) {
+        return None;
+    }
     let (is_broadcast, is_push) = broker.consumers.get(group).map_or((false, false), |it| {
         let is_broadcast = it.message_model == MessageModel::Broadcasting;
         (is_broadcast, !is_broadcast && it.consume_type == ConsumeType::Passively)

@@ -6,7 +6,7 @@
 //!
 //! Only the time counts in which consumers can reach the broker. A master that hands over logs that
 //! time, and it ends the pause with another record. So no two brokers compare their clocks. A restart
-//! drops the counted time, because a push consumer can pull again only after its next heartbeat.
+//! drops the counted time, because consumers must find the broker again.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -81,11 +81,14 @@ impl ConsumePause {
         self.was_pulled.store(true, Ordering::Relaxed);
     }
 
-    /// Counts the last `ms`, if a name server has answered or a consumer has pulled in that time.
-    pub(crate) fn count(&self, ms: u64, is_registered: bool) {
+    /// Counts the last `ms`, if a name server has answered or a consumer has pulled in that time. Returns
+    /// the milliseconds of the pause that are over.
+    pub(crate) fn count(&self, ms: u64, is_registered: bool) -> u64 {
+        let mut state = lock(&self.state);
         if self.was_pulled.swap(false, Ordering::Relaxed) || is_registered {
-            lock(&self.state).counted_ms += ms;
+            state.counted_ms += ms;
         }
+        state.logged_ms.saturating_add(state.counted_ms)
     }
 
     /// Notes the elapsed time for the log, so that the next master goes on from there.
@@ -102,17 +105,28 @@ impl ConsumePause {
         lock(&self.state).logged_ms = 0;
     }
 
-    /// Ends a pause that has lasted for `pause_ms`. A slave ends it only for itself.
-    pub(crate) fn end_if_due(&self, is_master: bool, pause_ms: u64) {
+    /// Notes the end of the pause for the log. The messages are still held.
+    pub(crate) fn note_end(&self) {
         let mut state = lock(&self.state);
-        if self.log_end().is_none() || state.logged_ms.saturating_add(state.counted_ms) < pause_ms {
-            return;
-        }
-        tracing::info!("the pause after a possible loss is over, so consumers get new messages");
-        self.log_end.store(NO_PAUSE, Ordering::SeqCst);
-        if is_master {
-            state.entry = None;
+        if state.entry.take().is_some() {
             state.journal.note(LOG_END_KEY);
+        }
+    }
+
+    /// Like [`release`](Self::release), unless another pause has begun since [`note_end`](Self::note_end).
+    pub(crate) fn release_if_ended(&self) {
+        let state = lock(&self.state);
+        if state.entry.is_none() {
+            self.release();
+        }
+    }
+
+    /// Gives the held messages to the consumers of this broker.
+    pub(crate) fn release(&self) {
+        if self.log_end.swap(NO_PAUSE, Ordering::SeqCst) != NO_PAUSE {
+            tracing::info!(
+                "the pause after a possible loss is over, so consumers get new messages"
+            );
         }
     }
 
@@ -155,7 +169,8 @@ impl ReplicatedTable for ConsumePause {
         state.journal.replaced_by(&logged);
         state.logged_ms = logged.entries.get(ELAPSED_KEY).copied().flatten().unwrap_or(0);
         let entry = logged.entries.get(LOG_END_KEY).copied().flatten();
-        if entry != state.entry {
+        // A former master may have noted the end without a release.
+        if entry != state.entry || entry.is_none() {
             self.set(&mut state, entry);
         }
     }

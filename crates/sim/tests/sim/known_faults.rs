@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 
 use skua_checker::Anomaly::{self, *};
-use skua_checker::{Event, EventKind, Impairment, Operation, ShutdownKind, Violation};
-use skua_sim::plan::{BrokerTopology, ConsumeMode, Fault, SimulationPlan};
+use skua_checker::{DamagedData, Event, EventKind, Operation, ShutdownKind, Violation};
+use skua_sim::plan::{BrokerTopology, ConsumeMode, Fault, Feature, SimulationPlan};
 use skua_sim::run::{RunOutcome, run};
 
 /// The most schedules with which the plan of a known fault is run.
@@ -64,6 +64,24 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         matches: |it| it.logged(EVER, EVER, "and one copy is damaged"),
     },
     KnownFault {
+        name: "damage stays if a power cut takes its checksum",
+        seed: Some(2682),
+        anomalies: &[NoConvergence],
+        matches: |it| {
+            let own = it.events.iter().filter_map(|event| match &event.what {
+                EventKind::Damaged { machine, data: DamagedData::CommitLog } => {
+                    Some((machine, true))
+                }
+                EventKind::WentDown { machine, how: ShutdownKind::PowerCut } => {
+                    Some((machine, false))
+                }
+                _ => None,
+            });
+            let own = Vec::from_iter(own.filter(|(machine, _)| it.says(machine)).map(|it| it.1));
+            it.says("is not healed") && own.windows(2).any(|pair| pair == [true, false])
+        },
+    },
+    KnownFault {
         name: "a transaction is given up while its producer is not connected",
         seed: Some(3000000040280),
         anomalies: &[LostMessage, SkippedMessage],
@@ -89,31 +107,58 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         },
     },
     KnownFault {
+        name: "one of several generations cannot be restored",
+        seed: Some(47080),
+        anomalies: &[FailedCommand],
+        matches: |it| {
+            let is_loss = |what: &EventKind| matches!(what, EventKind::PauseBegins { machine } if machine.starts_with('n'));
+            it.says("\"generation ") && it.says("cannot be restored") && it.has(EVER, 0, is_loss)
+        },
+    },
+    KnownFault {
+        name: "a power cut before the first index stops the backup of a log whose first files are gone",
+        seed: Some(6949),
+        anomalies: &[FailedCommand],
+        matches: |it| {
+            it.plan.has(Feature::ExpiredStart)
+                && it.says("has no index of this commit log")
+                && it.says("stored_bytes: 0,")
+        },
+    },
+    KnownFault {
+        name: "timers are lost if the broker is killed just after its clock was set far back",
+        seed: Some(8270),
+        anomalies: &[LostMessage, SkippedMessage],
+        matches: |it| {
+            let is_rewind = |event: &&Event| matches!(&event.what, EventKind::Logged { text, .. } if text.contains("the timer goes back to an earlier time"));
+            let is_killed = |rewind: &Event| {
+                let mut soon =
+                    it.events.iter().filter(|it| (0..1000).contains(&(it.at - rewind.at)));
+                soon.any(|it| matches!(it.what, EventKind::WentDown { .. }))
+            };
+            it.says("(Timer(") && it.events.iter().filter(is_rewind).any(is_killed)
+        },
+    },
+    KnownFault {
+        name: "a damaged queue stays short if its saved bounds are damaged too",
+        seed: Some(9696),
+        anomalies: &[NoRecovery],
+        matches: |it| {
+            it.says("the last copy: an intact message is not served")
+                && it.has(EVER, 0, |what| matches!(what, EventKind::Note(text) if text.starts_with("the last copy") && text.contains("/store/checksums/queues")))
+        },
+    },
+    KnownFault {
         name: "a drain creates a topic again that was just deleted",
         seed: Some(30005000000000271),
         anomalies: &[LostChange],
         matches: |it| it.says("the deletion of") && it.is_near(Operation::Drain),
     },
     KnownFault {
-        name: "damage after the last checkpoint counts as a torn tail",
-        seed: None,
-        anomalies: &[NoRecovery],
-        matches: |it| {
-            it.says("the last copy: an intact message is not served")
-                && it.logged(80_000, 0, "tail of the commit log")
-        },
-    },
-    KnownFault {
         name: "a returning master goes on with a pause that its slave has ended",
         seed: None,
         anomalies: &[OffsetRewind],
         matches: |it| it.says("is sent from") && it.has_only_slave_ended_pause(),
-    },
-    KnownFault {
-        name: "a pause returns if the record of its end is lost",
-        seed: None,
-        anomalies: &[OffsetRewind],
-        matches: |it| it.says("is sent from") && it.has_lost_end_of_pause(),
     },
     KnownFault {
         name: "pops and their acknowledgements do not wait for the slave",
@@ -142,27 +187,6 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         },
     },
     KnownFault {
-        name: "a handover to a full disk looks like a promotion by hand at the next start",
-        seed: None,
-        anomalies: &[NeedlessPause],
-        matches: |it| {
-            let earlier = || it.events.iter().filter(|event| event.at <= it.violation.at);
-            let machine = it.violation.details.clone();
-            let promotion = EventKind::RoleSaved { machine, is_master: true };
-            let Some(promoted) = earlier().rfind(|event| event.what == promotion) else {
-                return false;
-            };
-            earlier().any(|event| match &event.what {
-                EventKind::Logged { machine, text } => {
-                    it.says(machine)
-                        && text.contains("the next start may not notice a loss")
-                        && (event.at - promoted.at).abs() < 1000
-                }
-                _ => false,
-            })
-        },
-    },
-    KnownFault {
         name: "an acting slave tells offsets that are older than its master's",
         seed: None,
         anomalies: &[OffsetRewind],
@@ -177,12 +201,12 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         },
     },
     KnownFault {
-        name: "a crash in the first start of a moved store causes a pause",
-        seed: Some(249),
+        name: "a moved store pauses if another replica has records that were never confirmed",
+        seed: Some(40238),
         anomalies: &[NeedlessPause],
         matches: |it| {
-            it.plan.faults.contains(&Fault::StoreMoved)
-                && it.logged(EVER, 0, "the store is a copy of one that was not stopped")
+            it.logged(35_000, 0, "the store is a copy. Before")
+                && it.logged(5000, 0, "leaves the role of master to one with more records")
         },
     },
     KnownFault {
@@ -221,8 +245,20 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         seed: Some(2000000004091),
         anomalies: &[Panic],
         matches: |it| {
-            [Fault::FileDamage, Fault::CallsFail].iter().any(|fault| it.plan.faults.contains(fault))
+            [Fault::FileDamage, Fault::FileLost, Fault::CallsFail]
+                .iter()
+                .any(|fault| it.plan.faults.contains(fault))
                 && it.says("has deadlines, and waits for a sync of /store/commitlog")
+        },
+    },
+    KnownFault {
+        name: "damage without checksums does not heal from a slave that has restarted without a master",
+        seed: Some(100998),
+        anomalies: OUTAGE,
+        matches: |it| {
+            it.plan.brokers == BrokerTopology::Controlled
+                && it.logged(EVER, EVER, "cannot be read yet")
+                && it.has(EVER, EVER, |what| matches!(what, EventKind::Note(text) if text.contains("may have a copy cannot be reached")))
         },
     },
     KnownFault {
@@ -240,68 +276,6 @@ const KNOWN_FAULTS: &[KnownFault] = &[
                 _ => false,
             })
         },
-    },
-    KnownFault {
-        name: "a broker cannot heal from bytes after the high watermark of a slave without a master",
-        seed: None,
-        anomalies: OUTAGE,
-        matches: |it| {
-            it.plan.brokers == BrokerTopology::Controlled
-                && it.logged(40_000, 0, "cannot be read yet")
-                && it.logged(40_000, 0, "the commit log is damaged")
-        },
-    },
-    KnownFault {
-        name: "a replica keeps the queues of a deleted topic after a failed call",
-        seed: None,
-        anomalies: &[AbortedRead, NoConvergence, OffsetConflict, SkippedMessage],
-        matches: |it| {
-            it.plan.faults.contains(&Fault::CallsFail)
-                && it.logged(EVER, 0, "the queues of a deleted topic are not empty")
-                && it.is_about("Short")
-        },
-    },
-    KnownFault {
-        name: "a pause begins again because its end could not be logged",
-        seed: Some(143),
-        anomalies: &[OffsetRewind],
-        matches: |it| {
-            let has = |event: &Event, part| matches!(&event.what, EventKind::Logged { text, .. } if text.contains(part));
-            let is_unlogged = |pair: &[Event]| {
-                has(&pair[0], "loss is over") && has(&pair[1], "not written to the log")
-            };
-            it.says("is sent from") && it.events.windows(2).any(is_unlogged)
-        },
-    },
-    KnownFault {
-        name: "a moved store pauses if it is elected while another replica is silent",
-        seed: None,
-        anomalies: &[NeedlessPause],
-        matches: |it| {
-            it.plan.brokers == BrokerTopology::Controlled
-                && it.logged(35_000, 0, "the store is a copy. Before")
-                && it.has(35_000, 0, |what| {
-                    matches!(
-                        what,
-                        EventKind::Impaired { .. }
-                            | EventKind::WentDown { how: ShutdownKind::Killed, .. }
-                    )
-                })
-        },
-    },
-    KnownFault {
-        name: "retries expire although protectUnconsumedData is on",
-        seed: None,
-        anomalies: &[SkippedMessage],
-        matches: |it| {
-            it.plan.has(skua_sim::plan::Feature::FilesExpire) && it.has(0, EVER, |what| matches!(what, EventKind::OffsetMoved { group, queue, from: 0, .. } if it.says(group) && queue.0.starts_with("%RETRY%")))
-        },
-    },
-    KnownFault {
-        name: "a Raft leader panics at a failed read for a member that lags",
-        seed: None,
-        anomalies: &[Panic],
-        matches: |it| it.says("unexpected error: Store(Other(Read(Disk"),
     },
 ];
 
@@ -321,16 +295,6 @@ impl Evidence<'_> {
     fn has(&self, before: i64, after: i64, is_wanted: impl Fn(&EventKind) -> bool) -> bool {
         let time = self.violation.at - before..=self.violation.at + after;
         self.events.iter().any(|event| time.contains(&event.at) && is_wanted(&event.what))
-    }
-
-    fn is_about(&self, name: &str) -> bool {
-        self.says(name)
-            || self.has(EVER, 0, |what| match what {
-                EventKind::Sends { message, topic, .. } => {
-                    Some(*message) == self.violation.message && topic == name
-                }
-                _ => false,
-            })
     }
 
     fn logged(&self, before: i64, after: i64, part: &str) -> bool {
@@ -355,29 +319,6 @@ impl Evidence<'_> {
             _ => None,
         });
         was_master == Some(false)
-    }
-
-    /// True if a broker has ended the last pause while it could not flush, and has lost power then.
-    fn has_lost_end_of_pause(&self) -> bool {
-        let earlier = || self.events.iter().rev().skip_while(|it| it.at > self.violation.at);
-        let end = earlier().find_map(|it| match &it.what {
-            EventKind::Logged { machine, text } if text.contains("loss is over") => {
-                Some((it.at, machine))
-            }
-            _ => None,
-        });
-        let Some((end, broker)) = end else { return false };
-        let stalls = earlier().filter_map(|it| match &it.what {
-            EventKind::Impaired { machine, how: Impairment::FlushStall, ms }
-                if machine == broker && it.at <= end =>
-            {
-                Some(it.at + ms)
-            }
-            _ => None,
-        });
-        let unflushed = end..=stalls.max().unwrap_or(0);
-        let cut = EventKind::WentDown { machine: broker.clone(), how: ShutdownKind::PowerCut };
-        earlier().any(|it| it.what == cut && unflushed.contains(&it.at))
     }
 
     /// True if sends have only failed between the last work on the message and a loss at the master.

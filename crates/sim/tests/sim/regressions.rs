@@ -196,6 +196,12 @@ fn a_file_does_not_expire_in_the_moment_of_a_pop() {
     crate::seeds::judge(&SimulationPlan::of(35_930));
 }
 
+/// Their logs ended before the newest snapshot of the tables, until a leader confirmed the rest.
+#[test]
+fn members_that_start_during_a_pause_hold_its_messages() {
+    [23_707, 28_967].into_iter().for_each(|seed| crate::seeds::judge(&SimulationPlan::of(seed)));
+}
+
 #[test]
 fn sends_wait_for_the_slave_after_a_failed_handover() {
     crate::seeds::judge(&SimulationPlan::of(23_131));

@@ -1,7 +1,7 @@
 //! Consumers that have seen messages which a broker no longer has, and those that have not.
 
 use skua_protocol::RequestCode as Code;
-use skua_protocol::ResponseCode::{SlaveNotAvailable, Success};
+use skua_protocol::ResponseCode::{SlaveNotAvailable, SubscriptionNotExist, Success};
 use skua_protocol::record::Message;
 use skua_sim::scenario::{Scenario, Server, body_of, message, pull, request, scenario};
 
@@ -280,6 +280,73 @@ fn a_handover_does_not_begin_the_pause_again() {
         master.switch_to(&slave);
         assert!(slave.inside().broker.is_paused());
         sim.within(17_000, "the end of the pause", || !slave.inside().broker.is_paused());
+    });
+}
+
+/// A push consumer sends its subscription only in heartbeats, and the next one may come after the pause.
+#[test]
+fn a_push_consumer_is_sent_back_before_its_next_heartbeat() {
+    scenario(|sim| {
+        let broker = sim.broker("");
+        send(&broker, "old", 3);
+        sim.sleep(1000);
+        broker.cut_power();
+        broker.start();
+        let pull = |offset: usize| {
+            let fields = format!(
+                "consumerGroup=readers topic={TOPIC} queueId=0 queueOffset={offset} maxMsgNums=32 \
+                 sysFlag=3 commitOffset=2 suspendTimeoutMillis=15000 subVersion=1"
+            );
+            broker.call(request(Code::PullMessage, &fields))
+        };
+        assert_eq!(pull(8).fields.get("nextBeginOffset"), Some("2"));
+        assert_eq!(pull(2).code, SubscriptionNotExist as i32);
+    });
+}
+
+/// Otherwise the pause could return, and would send consumers back to its beginning.
+#[test]
+fn a_pause_ends_only_when_its_end_is_on_the_disk() {
+    scenario(|sim| {
+        let broker = sim.broker("");
+        let mut all = send(&broker, "old", 3);
+        sim.sleep(1000);
+        broker.cut_power();
+        broker.start();
+        let new = send(&broker, "new", 2);
+        sim.sleep(30_000);
+        broker.stall_disk("/store/commitlog", 20_000);
+        sim.sleep(15_000);
+        assert_eq!(broker.bodies(TOPIC), all);
+        all.extend(new);
+        gets(sim, &broker, 0, &all);
+        broker.cut_power();
+        broker.start();
+        assert_eq!(broker.bodies(TOPIC), all);
+    });
+}
+
+/// The group may have ended the pause without this member, or may still need it.
+#[test]
+fn a_member_without_a_leader_ends_no_pause_and_sends_nobody_back() {
+    scenario(|sim| {
+        let group = sim.raft_group(3, "");
+        group.leader().wait_send(TOPIC);
+        group.members.iter().for_each(Server::cut_power);
+        group.members.iter().for_each(Server::launch);
+        let leader = group.leader();
+        leader.wait_send(TOPIC);
+        let [member, other] = group.others(&leader);
+        sim.until("the pause at the member", || member.inside().broker.is_paused());
+        let way_back = || {
+            let answer = member.call(pull(TOPIC, 0, 8));
+            answer.fields.get("nextBeginOffset").is_some_and(|offset| offset != "8")
+        };
+        sim.until("the way back", way_back);
+        [&leader, &other].into_iter().for_each(Server::kill);
+        sim.sleep(60_000);
+        assert!(member.inside().broker.is_paused());
+        assert!(!way_back());
     });
 }
 
