@@ -708,9 +708,6 @@ impl MetadataLog<'_> {
         {
             return Err(self.tables.unknown_format().unwrap_or(PromotionError::Tables));
         }
-        if let Some(topic) = lock(&self.tables.unemptied).keys().next() {
-            return Err(PromotionError::DeletedTopic(topic.clone()));
-        }
         let epoch = self.replication.transition(LogTransition::Open).or(epoch);
         log.lead(epoch);
         self.tables.knows_pause.store(true, Ordering::SeqCst);

@@ -216,6 +216,7 @@ impl Broker {
         let may_lack_records = succession == LogCompleteness::MayLackRecords;
         let taken = (|| {
             self.deleter().resume_deletions(epoch.unwrap_or(0));
+            self.take_over_unemptied()?;
             if let Some(epoch) = epoch {
                 self.tables.locks.lead(self.runtime.monotonic(now));
                 // A Java broker that is elected next registers with its epoch, which must be greater.
@@ -257,6 +258,21 @@ impl Broker {
         // The pause and these corrections go into the log before any new message.
         self.tables.progress.sample(&self.delay, &self.store);
         metadata_log.log_tables(now);
+        Ok(())
+    }
+
+    /// Fails if a deleted topic still has its queues here, and could be created again. A deletion that this
+    /// master resumes prevents that, and empties them.
+    fn take_over_unemptied(&self) -> Result<(), PromotionError> {
+        let mut unemptied = lock(&self.tables.unemptied);
+        if let Some(topic) =
+            unemptied.keys().find(|it| self.deletions.check_topic_stays(it).is_ok())
+        {
+            return Err(PromotionError::DeletedTopic(topic.clone()));
+        }
+        for (topic, position) in std::mem::take(&mut *unemptied) {
+            self.tables.deleted_topics.add(&[(&topic, position)]);
+        }
         Ok(())
     }
 
