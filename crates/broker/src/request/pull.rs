@@ -78,7 +78,7 @@ pub(crate) fn pull(call: &RequestContext<'_>, request: Command) -> ServiceOutcom
         Ok(header) => header,
         Err(error) => return refuse(&RequestError::from(error)),
     };
-    if leaves_way_back_to_master(broker)
+    if leaves_way_back_to_master(broker, &header.topic)
         && first_paused(broker, &header.topic, header.queue_id)
             .is_some_and(|first| header.queue_offset > first)
     {
@@ -420,8 +420,11 @@ fn if_still_master(
 }
 
 /// A replica may not know yet that a pause is over. Only a pair can be without a master for long.
-fn leaves_way_back_to_master(broker: &Broker) -> bool {
-    broker.replica_set.has_elections && !broker.is_master()
+/// A pull of a static topic has its physical offsets here, and the master would map them once more.
+fn leaves_way_back_to_master(broker: &Broker, topic: &str) -> bool {
+    broker.replica_set.has_elections
+        && !broker.is_master()
+        && broker.tables.static_topics.get(topic).is_none()
 }
 
 /// If the pull asks for an offset from before a loss, returns where the consumer must go back to, and
@@ -429,7 +432,7 @@ fn leaves_way_back_to_master(broker: &Broker) -> bool {
 fn way_back(broker: &Broker, pull: &PullRequest) -> Option<(i64, ReadStatus)> {
     let GroupQueue { topic, group, queue } = pull.group_queue();
     let end = broker.loss_guard().paused_end(topic, queue).filter(|end| pull.from > *end)?;
-    if leaves_way_back_to_master(broker) {
+    if leaves_way_back_to_master(broker, topic) {
         return None;
     }
     let (is_broadcast, is_push) = broker.consumers.get(group).map_or((false, false), |it| {
