@@ -126,7 +126,8 @@ impl ExpiryTracker<'_> {
         }
         // A check point comes after its messages in the log, so it stays with them.
         let Some(mut popped) = self.pops.first_in_flight() else {
-            return Some(RetentionReason::PoppedMessages);
+            // The error may last until its own file is gone, and a full disk cannot wait for that.
+            return (!is_urgent).then_some(RetentionReason::PoppedMessages);
         };
         popped.retain(|key, first| {
             let queue = queue_id(key.queue);
