@@ -35,6 +35,11 @@ impl super::Broker {
         match self.role() {
             Role::Slave(_) if !is_alone => pause.leave_to_master(),
             Role::Slave(_) if is_over => pause.release(),
+            // The operator's way out also works while the disk takes no record.
+            Role::Master if pause_ms == 0 => {
+                _ = self.end_pause().await;
+                pause.release_if_ended();
+            }
             Role::Master if is_over => _ = self.end_pause().await,
             _ => {}
         }
