@@ -113,7 +113,7 @@ impl ConsumePause {
         }
     }
 
-    /// Like [`release`](Self::release), unless another pause has begun since [`note_end`](Self::note_end).
+    /// Gives the held messages to consumers, if the end of the pause is noted and no new pause has begun.
     pub(crate) fn release_if_ended(&self) {
         let state = lock(&self.state);
         if state.entry.is_none() {

@@ -161,7 +161,7 @@ fn a_wrong_queue_entry_costs_no_delayed_message_and_no_transaction() {
     });
 }
 
-/// That slave does not know yet how far its log is confirmed, and no master can tell it.
+/// A restarted slave learns the confirmed offset only from a master, and there is no master here.
 #[test]
 fn the_only_replica_in_sync_heals_from_a_slave_that_has_just_restarted() {
     scenario(|sim| {
@@ -196,7 +196,7 @@ fn zeros_in_the_log_are_damage_after_the_crash_of_a_process() {
     });
 }
 
-/// They look like an append that the crash has interrupted, but the later files show that they are not.
+/// The zeros look like an interrupted append, but a later file shows that the append had ended.
 #[test]
 fn zeros_at_the_end_of_an_earlier_file_are_no_torn_tail() {
     scenario(|sim| {
