@@ -103,6 +103,10 @@ impl Commit {
         if !(must_write || self.need.changes_tables() || needs_definitions) {
             return Ok(self.end);
         }
+        // A replica holds the lock of its tables while it reads the disk.
+        if broker.leadership().led_epoch().is_none() {
+            return Err(ReplicationError::not_committed());
+        }
         let end = match broker.metadata_log().log_for_answer(must_write) {
             Ok(end) => Some(end).filter(|end| end.0 > 0),
             Err(cause) if cause.is_full() && self.is_for_consumers => None,

@@ -26,6 +26,11 @@ pub(crate) struct RequestContext<'a> {
 }
 
 impl RequestContext<'_> {
+    /// Fails unless the request has come to the master.
+    pub(crate) fn check_master(&self) -> Result<(), RequestError> {
+        if self.is_in_flight { Ok(()) } else { Err(RequestError::NoMaster) }
+    }
+
     /// Runs the rest of a handler on a thread that may wait for the disk.
     pub(crate) fn blocking(
         &self,

@@ -86,6 +86,9 @@ pub(crate) fn rollback(_: &RequestContext<'_>, _: Command) -> HandlerResult {
 pub(crate) fn pop(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
     let RequestContext { broker, peer, now, .. } = *call;
     let header: PopMessage = request.header()?;
+    if let Err(error) = call.check_master() {
+        return Ok(refuse(&error));
+    }
     if broker
         .tables
         .groups
@@ -438,13 +441,18 @@ async fn wait(
                 WakeReason::Arrival
             }
         };
-        if why == WakeReason::Closed || broker.tables.topics.is_unreadable(pop.topic_name()) {
+        // A former master takes no message. The client's next pop finds the new master.
+        let in_flight = broker.role.begin_request();
+        if in_flight.is_none()
+            || why == WakeReason::Closed
+            || broker.tables.topics.is_unreadable(pop.topic_name())
+        {
             return last.answer();
         }
         let now = broker.clock.now();
         // The message that woke the pop is new, so it is still in memory.
         last = attempt(&broker, &pop, true, now);
-        drop(pins);
+        drop((pins, in_flight));
         tries += 1;
         if last.is_final() {
             return last.answer();

@@ -524,6 +524,16 @@ fn a_slave_that_becomes_master_goes_on_with_locks_and_ordered_pops() {
 }
 
 #[test]
+fn a_slave_gives_no_message_to_an_ordered_pop() {
+    let master = TestBroker::new();
+    master.create_topic(TopicConfig::new("T", 1, 6));
+    master.send("T", 0, "", "x");
+    let slave = TestBroker::with("brokerRole=SLAVE\nbrokerId=1");
+    slave.copy_log(&master);
+    assert_eq!(slave.call(pop_in_order()).code, ResponseCode::ServiceNotAvailable as i32);
+}
+
+#[test]
 fn the_marker_of_a_drain_closes_and_opens_every_replica() {
     use skua_protocol::body::SubscriptionGroupConfig;
     use skua_protocol::request::{GetSubscriptionGroupConfig, UpdateAndCreateSubscriptionGroup};

@@ -230,17 +230,6 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         },
     },
     KnownFault {
-        name: "ordered pops go back when a master returns to a slave that has acted",
-        seed: None,
-        anomalies: &[Redelivery, TwoHolders],
-        matches: |it| {
-            let mut ordered =
-                it.plan.groups.iter().filter(|group| group.mode == ConsumeMode::OrderedPop);
-            ordered.any(|group| it.says(&group.name))
-                && it.logged(EVER, 0, "this slave acts for its master")
-        },
-    },
-    KnownFault {
         name: "a thread with deadlines syncs the log after damage or a failed read",
         seed: Some(2000000004091),
         anomalies: &[Panic],

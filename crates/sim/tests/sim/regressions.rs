@@ -247,3 +247,16 @@ fn a_failed_read_does_not_stop_a_delay_level() {
 fn a_failed_read_lets_no_message_pass_a_filter() {
     crate::seeds::judge(&SimulationPlan::of(106_943));
 }
+
+/// An ordered pop waited at an acting slave, and got the same messages as a pop at the master.
+#[test]
+fn only_the_master_gives_messages_to_pops() {
+    [3243, 11_313, 12_873]
+        .into_iter()
+        .for_each(|seed| crate::seeds::judge(&SimulationPlan::of(seed)));
+}
+
+#[test]
+fn a_waiting_pop_blocks_no_worker_while_the_disk_stalls() {
+    crate::seeds::judge(&SimulationPlan::of(2128));
+}

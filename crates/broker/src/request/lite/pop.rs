@@ -125,9 +125,9 @@ impl LitePopAttempt {
 pub(crate) fn pop(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
     let RequestContext { broker, peer, now, .. } = *call;
     let header: PopLiteMessage = request.header()?;
-    let (broker, peer) = (broker.clone(), peer.clone());
+    let (broker, peer, at_master) = (broker.clone(), peer.clone(), call.check_master());
     Ok(ServiceOutcome::Blocking(Box::new(move || {
-        match check(&broker, peer.holder(), &header, now) {
+        match at_master.and_then(|()| check(&broker, peer.holder(), &header, now)) {
             Ok(pop) => start(broker, peer, pop, now),
             Err(error) => ServiceOutcome::Reply(
                 error.answer().with_header(&PopLiteMessageResponse::default()),
@@ -239,8 +239,9 @@ async fn wait(
                 WakeReason::Arrival
             }
         };
-        let now = broker.clock.now();
-        if why == WakeReason::Closed {
+        // A former master takes no message. The client's next pop finds the new master.
+        let (now, in_flight) = (broker.clock.now(), broker.role.begin_request());
+        if why == WakeReason::Closed || in_flight.is_none() {
             return LitePopAttempt::default().answer(
                 &broker,
                 &pop,
@@ -250,7 +251,7 @@ async fn wait(
         }
         // The message that woke the pop is new, so it is still in memory.
         let mut last = attempt(&broker, &pop, now);
-        drop(pins.take());
+        drop((pins.take(), in_flight));
         if last.messages == 0 && why == WakeReason::Evicted {
             return last.answer(&broker, &pop, ResponseCode::PollingFull, now);
         }

@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use bytestring::ByteString;
+use skua_protocol::blocking::block_in_place;
 use skua_protocol::memory::RESPONSE_LEN_SOFT_MAX;
 use skua_protocol::names::RETRY_PREFIX;
 use skua_protocol::properties::{self, Properties, PropertiesEditor};
@@ -149,7 +150,7 @@ pub(crate) fn attempt(
     // A new group must be in the log before its check points. Otherwise a power cut could keep only
     // those, and their messages would not be delivered again.
     if broker.tables.has_config_changes() && !broker.role.is_slave() {
-        broker.metadata_log().log_tables(now);
+        block_in_place(|| broker.metadata_log().log_tables(now));
     }
     // The first queue changes with each pop, and so does the order of the topic and its retry
     // topic.
