@@ -25,3 +25,5 @@ pub use table::{BROKER_NAMES_MAX, BrokerId, BrokerSet, BrokerSetTable, REPLICAS_
 /// A field of the answer to request 1004: the master was elected from outside the sync-state set.
 /// RocketMQ's controllers do not say that.
 pub const UNCLEAN_ELECTION_FIELD: &str = "uncleanElection";
+/// A field of the answer to request 1004: the broker ids in [`BrokerSet::candidates`], with spaces between them.
+pub const CANDIDATES_FIELD: &str = "electionCandidates";

@@ -193,6 +193,10 @@ fn replica_info(controller: &mut Controller, request: &Command, _: Millis) -> Ha
     if set.is_unclean {
         answer.fields.push(crate::UNCLEAN_ELECTION_FIELD, "true");
     }
+    let candidates = Vec::from_iter(set.candidates.iter().map(ToString::to_string));
+    if !candidates.is_empty() {
+        answer.fields.push(crate::CANDIDATES_FIELD, candidates.join(" "));
+    }
     Ok(answer)
 }
 

@@ -46,6 +46,9 @@ pub struct BrokerSet {
     /// The master was elected from outside the sync-state set, so it may lack confirmed records.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_unclean: bool,
+    /// The sync-state set just before the last election. Its members had all confirmed records then.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub candidates: BTreeSet<BrokerId>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -124,6 +127,7 @@ impl BrokerSet {
         self.master = master;
         self.is_unclean =
             master.is_some_and(|id| !self.in_sync.is_empty() && !self.in_sync.contains(&id));
+        self.candidates.clone_from(&self.in_sync);
         self.master_epoch = self.master_epoch.saturating_add(1);
         if let Some(id) = master {
             self.restarted.clear();

@@ -201,15 +201,6 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         },
     },
     KnownFault {
-        name: "a moved store pauses if another replica has records that were never confirmed",
-        seed: Some(40238),
-        anomalies: &[NeedlessPause],
-        matches: |it| {
-            it.logged(35_000, 0, "the store is a copy. Before")
-                && it.logged(5000, 0, "leaves the role of master to one with more records")
-        },
-    },
-    KnownFault {
         name: "a proxy stores one send twice",
         seed: Some(408356),
         anomalies: &[DuplicateWrite],

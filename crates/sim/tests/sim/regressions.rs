@@ -260,3 +260,9 @@ fn only_the_master_gives_messages_to_pops() {
 fn a_waiting_pop_blocks_no_worker_while_the_disk_stalls() {
     crate::seeds::judge(&SimulationPlan::of(2128));
 }
+
+/// The moved store was elected, and left its role to a replica with records that were never confirmed.
+#[test]
+fn a_moved_store_causes_no_pause_at_a_replica_in_sync() {
+    [4688, 4965].into_iter().for_each(|seed| crate::seeds::judge(&SimulationPlan::of(seed)));
+}

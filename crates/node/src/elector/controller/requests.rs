@@ -1,7 +1,7 @@
 //! The requests of a registered broker to its controller.
 
 use anyhow::Context;
-use skua_controller::UNCLEAN_ELECTION_FIELD;
+use skua_controller::{CANDIDATES_FIELD, UNCLEAN_ELECTION_FIELD};
 use skua_protocol::body::{BrokerReplicasInfo, ReplicaIdentity, SyncStateSet};
 use skua_protocol::request::{
     BrokerHeartbeat, ControllerAlterSyncStateSet, ControllerElectMaster, ControllerGetReplicaInfo,
@@ -25,6 +25,8 @@ pub(super) struct ReplicaSetView {
     pub replica_set_id: Option<ReplicaSetId>,
     /// See [`UNCLEAN_ELECTION_FIELD`].
     pub is_unclean: bool,
+    /// See [`CANDIDATES_FIELD`]. Empty with the controllers of RocketMQ.
+    pub candidates: Vec<i64>,
 }
 
 /// The kinds of request 1002.
@@ -65,6 +67,7 @@ impl ElectorState {
             ControllerGetReplicaInfo { broker_name: Some(self.identity.name.as_str().into()) };
         let ((answer, body), fields) = self.controllers.call_with_fields(&ask, Vec::new()).await?;
         let epoch = answer.master_epoch.filter(|epoch| *epoch >= 0);
+        let candidates = fields.get(CANDIDATES_FIELD).unwrap_or_default().split(' ');
         Ok(ReplicaSetView {
             epoch: epoch.context("the controller names no master epoch")?,
             master: answer.master_broker_id.zip(answer.master_address.map(String::from)),
@@ -72,6 +75,7 @@ impl ElectorState {
             lease_from: self.lease_from(asked_at),
             replica_set_id: fields.get(ReplicaSetId::FIELD).and_then(|id| id.parse().ok()),
             is_unclean: fields.get(UNCLEAN_ELECTION_FIELD).is_some(),
+            candidates: candidates.filter_map(|id| id.parse().ok()).collect(),
         })
     }
 

@@ -167,7 +167,10 @@ impl RoleDriver {
                 "this broker leaves the role of master to one with more records"
             );
             let mut set = view.set;
-            let needs_pause = view.is_unclean || shared.parts.role.last_run.verdict().needs_pause();
+            // A candidate of this election has all confirmed records, unless its own verdict says otherwise.
+            let needs_pause = view.is_unclean
+                || shared.parts.role.last_run.verdict().needs_pause()
+                    && !view.candidates.contains(&better.broker_id);
             if set.sync_state_set.insert(better.broker_id) && needs_pause {
                 // Consumers may have seen records that only this broker had, so the other one must pause.
                 let notice = Command::request(&self.take_over(master::LOST_LOG_END_OFFSET));
