@@ -175,6 +175,8 @@ impl Machine {
             } else if line.contains(PAUSE_LINE) {
                 *lock(&self.pause_began) = Some(previous_read);
                 self.history.record(EventKind::PauseBegins { machine });
+            } else if line.contains("the pause after a possible loss is over") {
+                self.history.record(EventKind::PauseEnds { machine });
             } else if line.contains("panicked at") {
                 self.history.report(Anomaly::Panic, format!("{machine}: {line}"));
             } else if !line.contains(" INFO ") {

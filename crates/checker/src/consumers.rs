@@ -173,13 +173,14 @@ impl<'a> Consumers<'a> {
         }
         for &Event { at, ref what } in events {
             match what {
-                EventKind::OffsetRead { group, queue, offset, sent } => {
-                    found.extend(self.stale_offset(group, queue, *offset, Interval(*sent, at)));
+                EventKind::OffsetRead { group, queue, offset, sent, at_slave } => {
+                    let read = Interval(*sent, at);
+                    found.extend(self.stale_offset(group, queue, *offset, read, *at_slave));
                 }
                 EventKind::OffsetMoved { group, queue, from, to } if to < from => {
                     // After a loss, a consumer goes back to its committed offset.
                     let is_allowed = self.may_move_back(&self.groups[&**group], queue, *from, at)
-                        && self.stale_offset(group, queue, *to, Interval(at, at)).is_none();
+                        && self.stale_offset(group, queue, *to, Interval(at, at), false).is_none();
                     let details = format!("{group} is sent from {from} to {to} in {queue:?}");
                     found.extend((!is_allowed).then(|| Anomaly::OffsetRewind.at(at, details)));
                 }
@@ -202,6 +203,7 @@ impl<'a> Consumers<'a> {
         let mut last = self.messages.writes_at(queue, from - 1).peekable();
         let unknown = last.peek().is_none().then_some(before);
         last.chain(unknown).any(|write| self.faults.may_have_forgotten(write, at))
+            || self.faults.may_miss_end_of_pause(at)
             || self.messages.is_deleted(&queue.0, before)
             || self.may_be_reset(group, queue, from, at)
     }
@@ -216,7 +218,11 @@ impl<'a> Consumers<'a> {
     ) -> bool {
         // After a clock was set back, the broker has times that lie in the future.
         let since = pop.0 - self.faults.clock_skew_ms(Interval(0, until));
+        // A later send that is acknowledged shows that the slave has the pop.
+        let sends = || self.messages.by_id.values().filter_map(|it| it.acknowledged);
+        let is_unshared = |loss| !sends().any(|send| pop.1 < send.0 && send.1 <= loss);
         self.faults.may_have_forgotten(pop, until)
+            || self.faults.unshared_losses(pop, until).any(is_unshared)
             // A reset takes effect with the next pop, however late that comes.
             || group.is_reset(message.topic, Interval(message.first_sent, until))
             || self.faults.causes_of(Repeat::Invisible, Interval(since, until)) > 0
@@ -277,7 +283,7 @@ impl<'a> Consumers<'a> {
                 return None;
             }
             let stale =
-                self.stale_offset(&first.group, &queue, position.offset, Interval(at, at))?;
+                self.stale_offset(&first.group, &queue, position.offset, Interval(at, at), false)?;
             Some(Anomaly::Redelivery.of(
                 first.message,
                 at,
@@ -342,11 +348,14 @@ impl<'a> Consumers<'a> {
         queue: &Queue,
         offset: i64,
         read: Interval,
+        at_slave: bool,
     ) -> Option<Violation> {
         let group = self.groups.get(name)?;
         let mut commits = group.confirmed_commits.get(queue)?.iter();
         let &(write, confirmed) = commits.rfind(|(write, _)| {
-            write.1 < read.0 && !self.faults.may_have_forgotten(*write, read.1)
+            write.1 < read.0
+                && !self.faults.may_have_forgotten(*write, read.1)
+                && !(at_slave && self.faults.slave_may_lack(*write))
         })?;
         // A former owner of the queue may still commit its own, older offset.
         let overwrites = |&(sent, other): &(i64, i64)| {

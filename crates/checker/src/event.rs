@@ -187,6 +187,8 @@ pub enum EventKind {
         queue: Queue,
         offset: i64,
         sent: i64,
+        /// The slave of a pair has answered.
+        at_slave: bool,
     },
     /// The broker has told a consumer to continue at another offset.
     OffsetMoved {
@@ -307,6 +309,10 @@ pub enum EventKind {
     },
     /// A master begins the pause after a possible loss.
     PauseBegins {
+        machine: String,
+    },
+    /// A broker ends the pause, because its time is over.
+    PauseEnds {
         machine: String,
     },
     /// The test has seen something that no fault allows.

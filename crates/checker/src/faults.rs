@@ -58,13 +58,16 @@ pub(crate) struct Faults<'a> {
     /// When which file of a pair began to say "master" or "slave".
     roles: Vec<(i64, &'a str, bool)>,
     sync_state_sets: Vec<(Interval, &'a [String])>,
+    /// When a broker has ended a pause.
+    pause_ends: Vec<i64>,
 }
 
 impl<'a> Faults<'a> {
     pub(crate) fn new(events: &'a [Event], config: &'a ClusterConfig) -> Self {
-        let (all, unflushed, uncopied, roles) = Default::default();
+        let (all, unflushed, uncopied, roles, pause_ends) = Default::default();
         let sync_state_sets = vec![(Interval(0, Interval::OPEN_END), &[][..])];
-        let mut faults = Self { config, all, unflushed, uncopied, roles, sync_state_sets };
+        let mut faults =
+            Self { config, all, unflushed, uncopied, roles, sync_state_sets, pause_ends };
         events.iter().for_each(|event| faults.read(event));
         faults.unflushed = faults.all.iter().filter_map(|it| faults.unflushed_by(it)).collect();
         faults.uncopied = faults.all.iter().filter_map(|it| faults.uncopied_by(it)).collect();
@@ -103,6 +106,7 @@ impl<'a> Faults<'a> {
             EventKind::RoleSaved { machine, is_master } => {
                 return self.roles.push((at, machine, *is_master));
             }
+            EventKind::PauseEnds { .. } => return self.pause_ends.push(at),
             EventKind::SyncStateSet { machines } => {
                 if let Some((time, _)) = self.sync_state_sets.last_mut() {
                     time.1 = at;
@@ -313,6 +317,31 @@ impl<'a> Faults<'a> {
     /// True if messages may come again at the time `seen`, because this record of progress is lost.
     pub(crate) fn may_have_forgotten(&self, write: Interval, seen: i64) -> bool {
         self.failures(write, seen).any(|it| self.config.allows_repeat(it, Repeat::Forgotten))
+    }
+
+    /// True if the brokers of a pair may have served consumers without each other at this time.
+    fn may_be_apart(&self, at: i64) -> bool {
+        self.config.allows_repeat(Failure::Apart, Repeat::Unshared) && !self.is_settled(at)
+    }
+
+    /// True if the slave of a pair may lack this acknowledged write.
+    pub(crate) fn slave_may_lack(&self, write: Interval) -> bool {
+        self.config.allows_loss(Failure::Failover) && self.may_be_apart(write.1 + LATENCY_MS_MAX)
+    }
+
+    /// True if only one broker of a pair may know at this time that the last pause has ended.
+    pub(crate) fn may_miss_end_of_pause(&self, at: i64) -> bool {
+        self.pause_ends.iter().rfind(|end| **end <= at).is_some_and(|&end| {
+            self.may_be_apart(end + LATENCY_MS_MAX)
+                && at <= self.next_settled(end) + self.config.pause_ms
+        })
+    }
+
+    /// The times up to `seen` at which a master can have lost this write, if it has lacked its slave.
+    pub(crate) fn unshared_losses(&self, write: Interval, seen: i64) -> impl Iterator<Item = i64> {
+        let unflushed = self.unflushed.iter().filter(|_| !self.config.is_sync_flush);
+        let losses = unflushed.chain(&self.uncopied).filter(move |it| it.hits(write, seen));
+        losses.filter(move |_| self.may_be_apart(write.1)).map(|it| it.fault_begins)
     }
 
     /// The failure that a fault is for the work that a master does at that time.

@@ -61,6 +61,8 @@ pub(crate) enum Failure {
     Failover,
     /// A replaced master starts with its old file, and cannot hear of its successor.
     SplitBrain,
+    /// The brokers of a pair serve consumers while they cannot reach each other.
+    Apart,
     Restore,
 }
 
@@ -91,6 +93,8 @@ pub(crate) enum Repeat {
     Invisible,
     /// Messages whose pop, acknowledgement or commit is among the lost writes.
     Forgotten,
+    /// Messages whose progress only one broker of a pair knows.
+    Unshared,
 }
 
 /// Whether the pause after a possible loss may follow.
@@ -142,6 +146,7 @@ impl Mode {
         const SLAVE_DISK: Guarantee = (ReplicaDisk, "slave's disk lost", Loss::None, Pause::No, &[]);
         const DAMAGED_END: Guarantee = (DamagedEnd, "the master's last log file is cut, and the slave does not answer in time (4)", Loss::Unchecked, Pause::Yes, &[Due, Forgotten]);
         const SPLIT_BRAIN: Guarantee = (SplitBrain, "the old master then starts with its old file, and reaches nobody who knows of the promotion (5)", Loss::Concurrent, Pause::No, &[Due, Invisible, Forgotten]);
+        const APART: Guarantee = (Apart, "one broker serves consumers while it cannot reach the other one", Loss::None, Pause::No, &[Unshared]);
         const BY_HAND: &str = "the master is lost, and you promote the slave";
         match self {
             Self::Single => &[
@@ -152,6 +157,7 @@ impl Mode {
                 (PowerOfOne, "power failure of the slave", Loss::None, Pause::No, &[]),
                 (PowerOfAll, "power failure of the master", Loss::Unflushed, Pause::WithAsyncFlush, &[Due, Forgotten]),
                 SLAVE_DISK,
+                APART,
                 DAMAGED_END,
                 (Failover, BY_HAND, Loss::Uncopied, Pause::Yes, &[Due, Forgotten]),
                 SPLIT_BRAIN,
@@ -161,6 +167,7 @@ impl Mode {
                 (PowerOfOne, "power failure of one (3)", Loss::None, Pause::WithAsyncFlush, &[Due]),
                 (PowerOfAll, "power failure of both, or the slave does not answer in time at the master's next start (4)", Loss::Unflushed, Pause::WithAsyncFlush, &[Due, Forgotten]),
                 SLAVE_DISK,
+                APART,
                 DAMAGED_END,
                 (Failover, BY_HAND, Loss::None, Pause::Yes, &[Due]),
                 SPLIT_BRAIN,
@@ -303,6 +310,7 @@ mod tests {
                     Repeat::Due => "due",
                     Repeat::Invisible => "invisible",
                     Repeat::Forgotten => "forgotten",
+                    Repeat::Unshared => "unshared",
                 }));
                 let repeats = if repeats.is_empty() { "none" } else { &repeats.join(", ") };
                 let name = std::mem::take(&mut name);

@@ -138,7 +138,9 @@ impl Subscriber for LogRecorder {
             let machine = broker_at(host).unwrap_or(host.to_string());
             return history.note(if line.contains(PAUSE_LINE) {
                 EventKind::PauseBegins { machine }
-            } else if level <= Level::WARN || target == PAUSE_TARGET {
+            } else if target == PAUSE_TARGET {
+                EventKind::PauseEnds { machine }
+            } else if level <= Level::WARN {
                 EventKind::Logged { machine, text: line }
             } else {
                 // Faults react to `Logged`, and `LOG` must not change a history.

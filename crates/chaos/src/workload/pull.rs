@@ -92,7 +92,13 @@ impl PullConsumer {
         let answer = self.client.call(master.addr(), asked).ok()?;
         let is_unknown = answer.code == ResponseCode::QueryNotFound as i32;
         let offset = if is_unknown { 0 } else { number(&answer, "offset")? };
-        self.cluster.history.record(EventKind::OffsetRead { group, queue, offset, sent });
+        self.cluster.history.record(EventKind::OffsetRead {
+            group,
+            queue,
+            offset,
+            sent,
+            at_slave: false,
+        });
         Some(offset)
     }
 

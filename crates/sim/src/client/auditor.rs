@@ -125,14 +125,17 @@ pub(crate) async fn audit(cluster: Rc<Cluster>) {
         let (group, sent) = (group.name, client.history.now());
         let fields =
             format!("consumerGroup={group} topic={topic} queueId={queue} setZeroIfNotFound=false");
-        let answer = client.query_offset(request(RequestCode::QueryConsumerOffset, &fields)).await;
-        let answer = answer.filter(|answer| answer.code == 0);
+        let (asked, at_slave) =
+            (request(RequestCode::QueryConsumerOffset, &fields), client.has_route_to_slave());
+        let answer =
+            client.link.call(asked, TIMEOUT_MS).await.ok().filter(|answer| answer.code == 0);
         if let Some(offset) = answer.and_then(|it| it.fields.get("offset")?.parse().ok()) {
             client.history.note(EventKind::OffsetRead {
                 group,
                 queue: (topic, queue),
                 offset,
                 sent,
+                at_slave,
             });
         }
     }

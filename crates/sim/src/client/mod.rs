@@ -157,15 +157,10 @@ impl Client {
         broker.is_some_and(|broker| !self.history.is_slave(&broker))
     }
 
-    /// Asks for the offset of a group, and notes it if the route has named a slave.
-    async fn query_offset(&self, request: Command) -> Option<Command> {
+    /// True if the route names the slave of a pair.
+    fn has_route_to_slave(&self) -> bool {
         let broker = crate::servers::broker_at(self.link.route.master.get().ip());
-        let is_slave = broker.is_some_and(|broker| self.history.is_slave(&broker));
-        let answer = self.link.call(request, TIMEOUT_MS).await.ok()?;
-        if is_slave {
-            self.history.note(EventKind::Note("a slave tells an offset".to_owned()));
-        }
-        Some(answer)
+        broker.is_some_and(|broker| self.history.is_slave(&broker))
     }
 }
 

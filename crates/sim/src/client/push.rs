@@ -237,12 +237,14 @@ impl PushConsumer {
     /// but at the first message of its retry topic.
     async fn take(self: &Rc<Self>, queue: Queue) {
         let (group, sent) = (self.habits.group.clone(), self.client.history.now());
+        let at_slave = self.client.has_route_to_slave();
         let Some(next) = self.first_offset(&queue).await else { return };
         self.client.history.note(EventKind::OffsetRead {
             group,
             queue: queue.clone(),
             offset: next,
             sent,
+            at_slave,
         });
         if self.assigned.borrow().contains_key(&queue) {
             return;
@@ -261,7 +263,7 @@ impl PushConsumer {
             queue_id: *queue,
             set_zero_if_not_found: None,
         });
-        let answer = self.client.query_offset(committed.clone()).await?;
+        let answer = link.call(committed.clone(), TIMEOUT_MS).await.ok()?;
         if answer.code == 0 {
             return Some(answer.header::<QueryConsumerOffsetResponse>().ok()?.offset);
         }

@@ -155,22 +155,6 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         matches: |it| it.says("the deletion of") && it.is_near(Operation::Drain),
     },
     KnownFault {
-        name: "a returning master goes on with a pause that its slave has ended",
-        seed: None,
-        anomalies: &[OffsetRewind],
-        matches: |it| it.says("is sent from") && it.has_only_slave_ended_pause(),
-    },
-    KnownFault {
-        name: "pops and their acknowledgements do not wait for the slave",
-        seed: None,
-        anomalies: &[Redelivery, TwoHolders],
-        matches: |it| {
-            it.plan.brokers == BrokerTopology::Pair
-                && it.says("is popped by")
-                && it.has_lost_uncopied_pop()
-        },
-    },
-    KnownFault {
         name: "two damaged brokers wait for each other at their starts",
         seed: None,
         anomalies: &[NoRecovery, SkippedMessage],
@@ -184,20 +168,6 @@ const KNOWN_FAULTS: &[KnownFault] = &[
                 _ => None,
             });
             BTreeSet::from_iter(waiting).len() > 1
-        },
-    },
-    KnownFault {
-        name: "an acting slave tells offsets that are older than its master's",
-        seed: None,
-        anomalies: &[OffsetRewind],
-        matches: |it| {
-            let is_fault = |what: &EventKind| {
-                matches!(what, EventKind::Impaired { .. } | EventKind::WentDown { .. })
-            };
-            it.plan.brokers == BrokerTopology::ActingPair
-                && it.says("but reads")
-                && it.has(0, 0, |what| *what == EventKind::Note("a slave tells an offset".into()))
-                && it.has(EVER, 0, is_fault)
         },
     },
     KnownFault {
@@ -283,38 +253,6 @@ impl Evidence<'_> {
             after,
             |what| matches!(what, EventKind::Logged { text, .. } if text.contains(part)),
         )
-    }
-
-    /// True if the slave of a pair has ended a pause, and no master has done so since.
-    fn has_only_slave_ended_pause(&self) -> bool {
-        let mut earlier = self.events.iter().rev().skip_while(|it| it.at > self.violation.at);
-        let last = earlier.find_map(|it| match &it.what {
-            EventKind::Logged { machine, text } if text.contains("loss is over") => Some(machine),
-            _ => None,
-        });
-        let was_master = earlier.find_map(|it| match &it.what {
-            EventKind::RoleSaved { machine, is_master } if Some(machine) == last => {
-                Some(*is_master)
-            }
-            _ => None,
-        });
-        was_master == Some(false)
-    }
-
-    /// True if sends have only failed between the last work on the message and a loss at the master.
-    fn has_lost_uncopied_pop(&self) -> bool {
-        let earlier = &self.events[..self.events.partition_point(|it| it.at < self.violation.at)];
-        let work = earlier.iter().rposition(|it| match &it.what {
-            EventKind::Delivered(skua_checker::Delivery { message, group, .. })
-            | EventKind::AckConfirmed { message, group } => {
-                Some(*message) == self.violation.message && self.says(group)
-            }
-            _ => false,
-        });
-        let later = earlier[work.unwrap_or(earlier.len())..].iter().map(|it| &it.what);
-        let mut uncopied = later.take_while(|it| !matches!(it, EventKind::Acknowledged { .. }));
-        uncopied.any(|it| matches!(it, EventKind::NotAcknowledged { why, .. } if why.starts_with("code 11") || why.starts_with("code 12")))
-            && uncopied.any(|it| matches!(it, EventKind::PauseBegins { .. }))
     }
 
     /// True during this work of the operator, and for a minute after it.
