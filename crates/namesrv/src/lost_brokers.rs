@@ -21,7 +21,8 @@ pub(crate) struct LostBrokers(VecDeque<(LostBroker, Millis)>);
 
 impl LostBrokers {
     pub(crate) fn add(&mut self, members: &[RemovedMember], cause: LossCause, now: Millis) {
-        for RemovedMember { cluster, broker_name, broker_id, addr, was_closed, .. } in members {
+        for RemovedMember { cluster, broker_name, broker_id, member, was_closed } in members {
+            let addr = &member.addr;
             if *was_closed
                 || cluster.len() + broker_name.len() + addr.len() > BROKER_IDENTITY_LEN_MAX
             {

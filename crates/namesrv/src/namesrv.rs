@@ -17,7 +17,7 @@ use crate::lost_brokers::LostBrokers;
 use crate::memory::MemoryQuota;
 use crate::message_groups::{self, MessageGroupQueues};
 use crate::pending_registrations::PendingRegistrations;
-use crate::route::{MinBrokerIdChange, RouteOptions, RouteTable};
+use crate::route::{BrokerReplica, MinBrokerIdChange, RemovedMember, RouteOptions, RouteTable};
 use crate::{BrokerNotifier, FileStorage};
 
 /// The memory that a text of settings may need for each of its bytes, if its lines are short.
@@ -120,7 +120,6 @@ impl Namesrv {
     /// of the next scan. Calls before that time do nothing.
     pub fn run_due(&self, now: Millis) -> Option<Millis> {
         let interval = scan_interval(&self.settings());
-        let rules = self.rules();
         let mut state = self.state();
         // If the clock was set back, the next scan must not be far away.
         let wait = state.next_scan.since(now);
@@ -129,18 +128,37 @@ impl Namesrv {
         }
         let next_scan = now.plus(interval);
         state.next_scan = next_scan;
-        let expired = state.routes.expire(&rules, now);
-        state.lost.add(&expired.members, LossCause::Silent, now);
         drop(state);
-        for member in expired.members {
-            skua_coverage::warn!(
-                broker = %member.broker_name, id = member.broker_id, addr = %member.addr,
-                timeout_ms = member.timeout_ms, "broker expired"
-            );
-            member.peer.close();
-        }
-        self.notify(expired.notices);
+        self.remove_brokers(LossCause::Silent, now, |_, member| member.expires_at() < now);
         Some(next_scan)
+    }
+
+    /// Removes each broker for which `leaves` is true, lists it as lost, and tells the other brokers
+    /// of its name. Do not call this while the state is locked.
+    pub(crate) fn remove_brokers(
+        &self,
+        cause: LossCause,
+        now: Millis,
+        leaves: impl Fn(&str, &BrokerReplica) -> bool,
+    ) {
+        let mut state = self.state();
+        let removed = state.routes.remove_members(&self.rules(), leaves);
+        state.lost.add(&removed.members, cause, now);
+        drop(state);
+        for RemovedMember { broker_name: broker, broker_id: id, member, .. } in removed.members {
+            let BrokerReplica { addr, timeout_ms, peer, .. } = member;
+            match cause {
+                LossCause::Stopped => tracing::info!(%broker, id, %addr, "broker unregistered"),
+                LossCause::Disconnected => {
+                    tracing::info!(%broker, id, %addr, "broker's connection closed");
+                }
+                LossCause::Silent | LossCause::Unknown => {
+                    skua_coverage::warn!(%broker, id, %addr, timeout_ms, "broker expired");
+                    peer.close();
+                }
+            }
+        }
+        self.notify(removed.notices);
     }
 
     /// Returns the current configuration.

@@ -99,16 +99,16 @@ struct Broker {
     topics: HashSet<Arc<str>>,
 }
 
-struct BrokerReplica {
-    addr: String,
+pub(crate) struct BrokerReplica {
+    pub addr: String,
     external_addr: Option<String>,
     ha_server_addr: String,
     filter_servers: Vec<String>,
     data_version: DataVersion,
-    timeout_ms: i64,
+    pub timeout_ms: i64,
     last_seen: Millis,
     /// The connection of the last registration.
-    peer: Arc<dyn Peer>,
+    pub peer: Arc<dyn Peer>,
     /// The estimate of its memory.
     bytes: usize,
 }
@@ -147,7 +147,7 @@ impl Broker {
 }
 
 impl BrokerReplica {
-    fn expires_at(&self) -> Millis {
+    pub(crate) fn expires_at(&self) -> Millis {
         self.last_seen.plus(self.timeout_ms)
     }
 }

@@ -170,15 +170,9 @@ fn take(
 
 pub(crate) fn unregister(namesrv: &Namesrv, request: &Command, now: Millis) -> HandlerResult {
     let UnregisterBroker { broker_name, broker_addr, .. } = request.header()?;
-    let rules = namesrv.rules();
-    let mut state = namesrv.state();
-    let removed = state.routes.unregister(&broker_name, &broker_addr, &rules);
-    state.lost.add(&removed.members, LossCause::Stopped, now);
-    drop(state);
-    for member in &removed.members {
-        tracing::info!(broker = %member.broker_name, id = member.broker_id, addr = %member.addr, "broker unregistered");
-    }
-    namesrv.notify(removed.notices);
+    namesrv.remove_brokers(LossCause::Stopped, now, |name, member| {
+        *name == *broker_name && *member.addr == *broker_addr
+    });
     Ok(Command::success())
 }
 

@@ -107,19 +107,9 @@ impl Service for Namesrv {
     }
 
     fn closed(&self, peer: ConnectionId, now: Millis) {
-        let rules = self.rules();
-        let mut state = self.state();
-        state.pending_registrations.closed(peer);
-        let removed = state.routes.closed(peer, &rules);
-        state.lost.add(&removed.members, LossCause::Disconnected, now);
-        drop(state);
-        for member in &removed.members {
-            tracing::info!(
-                broker = %member.broker_name, id = member.broker_id, addr = %member.addr,
-                "broker's connection closed"
-            );
-        }
-        self.notify(removed.notices);
+        self.state().pending_registrations.closed(peer);
+        // A broker belongs to the connection of its last registration.
+        self.remove_brokers(LossCause::Disconnected, now, |_, member| member.peer.id() == peer);
     }
 }
 

@@ -3,9 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use skua_protocol::Millis;
 use skua_protocol::body::{PERM_READ, PERM_WRITE};
-use skua_protocol::service::{ConnectionId, Peer};
 
 use super::{Broker, BrokerReplica, MinBrokerIdChange, RouteOptions, RouteTable, estimate};
 
@@ -20,35 +18,14 @@ pub(crate) struct RemovedMember {
     pub cluster: String,
     pub broker_name: Arc<str>,
     pub broker_id: i64,
-    pub addr: String,
-    pub timeout_ms: i64,
-    pub peer: Arc<dyn Peer>,
+    pub member: BrokerReplica,
     /// Clients could neither write nor read any topic of the broker name, as after a drain.
     pub was_closed: bool,
 }
 
 impl RouteTable {
-    /// Removes a broker that has unregistered (request code 104).
-    pub(crate) fn unregister(
-        &mut self,
-        broker_name: &str,
-        broker_addr: &str,
-        rules: &RouteOptions,
-    ) -> RemovalResult {
-        self.remove_members(rules, |name, member| name == broker_name && member.addr == broker_addr)
-    }
-
-    /// Removes the members whose last registration came through a connection that has ended.
-    pub(crate) fn closed(&mut self, peer: ConnectionId, rules: &RouteOptions) -> RemovalResult {
-        self.remove_members(rules, |_, member| member.peer.id() == peer)
-    }
-
-    /// Removes members that were silent for too long.
-    pub(crate) fn expire(&mut self, rules: &RouteOptions, now: Millis) -> RemovalResult {
-        self.remove_members(rules, |_, member| member.expires_at() < now)
-    }
-
-    fn remove_members(
+    /// Removes each member for which `leaves` is true. It gets the broker name and the member.
+    pub(crate) fn remove_members(
         &mut self,
         rules: &RouteOptions,
         leaves: impl Fn(&str, &BrokerReplica) -> bool,
@@ -83,9 +60,7 @@ impl RouteTable {
                     cluster: broker.cluster.clone(),
                     broker_name: name.clone(),
                     broker_id: id,
-                    addr: member.addr,
-                    timeout_ms: member.timeout_ms,
-                    peer: member.peer,
+                    member,
                     was_closed,
                 });
             }
