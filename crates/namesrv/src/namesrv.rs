@@ -17,7 +17,7 @@ use crate::lost_brokers::LostBrokers;
 use crate::memory::MemoryQuota;
 use crate::message_groups::{self, MessageGroupQueues};
 use crate::pending_registrations::PendingRegistrations;
-use crate::route::{BrokerReplica, MinBrokerIdChange, RemovedMember, RouteOptions, RouteTable};
+use crate::route::{BrokerReplica, MinBrokerIdChange, RemovedMember, RouteTable};
 use crate::{BrokerNotifier, FileStorage};
 
 /// The memory that a text of settings may need for each of its bytes, if its lines are short.
@@ -142,7 +142,7 @@ impl Namesrv {
         leaves: impl Fn(&str, &BrokerReplica) -> bool,
     ) {
         let mut state = self.state();
-        let removed = state.routes.remove_members(&self.rules(), leaves);
+        let removed = state.routes.remove_members(&self.settings().namesrv, leaves);
         state.lost.add(&removed.members, cause, now);
         drop(state);
         for RemovedMember { broker_name: broker, broker_id: id, member, .. } in removed.members {
@@ -233,10 +233,6 @@ impl Namesrv {
     /// Waits until no other long body is in memory in its decoded form.
     pub(crate) fn decoding(&self) -> MutexGuard<'_, ()> {
         lock(&self.decoding)
-    }
-
-    pub(crate) fn rules(&self) -> RouteOptions {
-        RouteOptions::of(&self.settings())
     }
 
     pub(crate) fn started(&self) -> Millis {

@@ -15,7 +15,6 @@ mod view;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
-use skua_config::Settings;
 use skua_protocol::body::{DataVersion, PERM_READ, PERM_WRITE, TopicQueueMappingInfo};
 use skua_protocol::memory::MemoryBudget;
 use skua_protocol::names::MASTER_ID;
@@ -36,33 +35,6 @@ pub(crate) const BROKER_TIMEOUT_MS: i64 = 120_000;
 
 /// The most displaced members that are kept for one broker name. The oldest is forgotten first.
 const DISPLACED_BROKERS_MAX: usize = 8;
-
-/// Settings that affect the table.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct RouteOptions {
-    /// Routes show the smallest slave as master while a broker has no master.
-    pub support_acting_master: bool,
-    /// Members are told when the smallest broker id of their broker changes.
-    pub notify_min_broker_id_changed: bool,
-    /// A registration deletes the broker's topics that it does not list.
-    pub delete_topic_with_broker_registration: bool,
-}
-
-impl RouteOptions {
-    pub(crate) fn of(settings: &Settings) -> Self {
-        let config = &settings.namesrv;
-        Self {
-            support_acting_master: config.support_acting_master,
-            notify_min_broker_id_changed: config.notify_min_broker_id_changed,
-            delete_topic_with_broker_registration: config.delete_topic_with_broker_registration,
-        }
-    }
-
-    /// Java: if a broker has static topics, its list need not contain all topics.
-    fn deletes_unlisted(&self, mappings: &BTreeMap<String, TopicQueueMappingInfo>) -> bool {
-        self.delete_topic_with_broker_registration && mappings.is_empty()
-    }
-}
 
 /// A notice for the members of a broker whose smallest broker id has changed.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -108,8 +108,8 @@ fn take(
     registration: Registration,
     now: Millis,
 ) -> HandlerResult {
-    let rules = namesrv.rules();
-    let returns_order_conf = namesrv.settings().namesrv.return_order_topic_config_to_broker;
+    let settings = namesrv.settings();
+    let returns_order_conf = settings.namesrv.return_order_topic_config_to_broker;
     let (name, id) = (registration.broker_name.clone(), registration.broker_id);
     let addr = registration.broker_addr.clone();
     let lacks_external = namesrv.external_port().is_some() && registration.external_addr.is_none();
@@ -117,7 +117,7 @@ fn take(
     let NamesrvState { routes, message_groups, lost, .. } = &mut *state;
     let with_groups = registration.topics.values().filter(|config| message_groups.is_for(config));
     let with_groups: Vec<_> = with_groups.map(|config| config.topic_name.clone()).collect();
-    let registered = routes.register(registration, &rules, now);
+    let registered = routes.register(registration, &settings.namesrv, now);
     if matches!(registered, Ok(RegisterResult::Accepted { new: true, .. })) {
         lost.came(&name, id, &addr, routes.has_master(&name));
     }

@@ -13,7 +13,7 @@ use crate::Namesrv;
 use crate::error::RequestError;
 use crate::kv::ORDER_TOPIC_CONFIG;
 use crate::namesrv::NamesrvState;
-use crate::route::{ClientNetwork, RouteOptions, ZoneFilter};
+use crate::route::{ClientNetwork, ZoneFilter};
 
 /// Fields that a client in zone mode adds (Java: `MixAll.ZONE_MODE`, `MixAll.ZONE_NAME`).
 const ZONE_MODE: &str = "__ZONE_MODE";
@@ -60,7 +60,6 @@ fn route(
     // The settings are read under the lock, so that a cached route from before a change is not used
     // after it.
     let settings = namesrv.settings();
-    let rules = RouteOptions::of(&settings);
     let config = &settings.namesrv;
     if config.need_wait_for_service
         && now.since(namesrv.started()) < i64::from(config.wait_seconds_for_service) * 1000
@@ -73,9 +72,9 @@ fn route(
     };
     let body = match (zone_filter(request), network) {
         (None, ClientNetwork::Internal) => {
-            state.routes.encoded_route(&topic, &rules, || order_conf(&topic))?
+            state.routes.encoded_route(&topic, config, || order_conf(&topic))?
         }
-        (zone, _) => state.routes.route(&topic, &rules)?.map(|mut route| {
+        (zone, _) => state.routes.route(&topic, config)?.map(|mut route| {
             route.order_topic_conf = order_conf(&topic);
             zone.iter().for_each(|zone| zone.apply(&mut route));
             for data in &mut route.broker_datas {

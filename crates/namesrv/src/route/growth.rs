@@ -3,9 +3,9 @@
 
 use std::collections::HashSet;
 
-use super::{
-    Broker, BrokerReplica, QueueDataRow, Registration, RouteOptions, RouteTable, estimate,
-};
+use skua_config::NamesrvConfig;
+
+use super::{Broker, BrokerReplica, QueueDataRow, Registration, RouteTable, estimate};
 
 /// Bytes that a change takes and frees.
 #[derive(Default)]
@@ -20,7 +20,7 @@ impl RouteTable {
         &self,
         new: &Registration,
         is_outdated: bool,
-        rules: &RouteOptions,
+        rules: &NamesrvConfig,
     ) -> usize {
         let name = new.broker_name.as_str();
         let broker = self.brokers.get(name);
@@ -52,10 +52,10 @@ impl RouteTable {
         growth: &mut MemoryDelta,
         new: &Registration,
         broker: Option<&Broker>,
-        rules: &RouteOptions,
+        rules: &NamesrvConfig,
     ) {
         let name = new.broker_name.as_str();
-        let deletes = rules.deletes_unlisted(&new.mappings);
+        let deletes = new.deletes_unlisted(rules);
         let is_deleted = |topic: &str| deletes && !new.topics.contains_key(topic);
         if let Some(broker) = broker.filter(|_| deletes) {
             for topic in broker.topics.iter().filter(|topic| is_deleted(topic)) {

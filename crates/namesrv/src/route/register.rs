@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
+use skua_config::NamesrvConfig;
 use skua_protocol::Millis;
 use skua_protocol::body::{DataVersion, PERM_WRITE, QueueData, TopicConfig, TopicQueueMappingInfo};
 use skua_protocol::service::Peer;
 
 use super::{
     BROKER_TIMEOUT_MS, Broker, BrokerReplica, MASTER_ID, MinBrokerIdChange, QueueDataRow,
-    RouteOptions, RouteTable, TopicRoute, estimate,
+    RouteTable, TopicRoute, estimate,
 };
 use crate::memory::{QuotaExceeded, text_bytes};
 
@@ -52,6 +53,12 @@ impl Registration {
     pub(super) fn member_bytes(&self) -> usize {
         estimate::of_member(&self.broker_addr, &self.ha_server_addr, &self.filter_servers)
             + self.external_addr.as_deref().map_or(0, text_bytes)
+    }
+
+    /// True if the broker's topics that this registration does not list are deleted. Java: if a broker
+    /// has static topics, its list need not contain all topics.
+    pub(super) fn deletes_unlisted(&self, rules: &NamesrvConfig) -> bool {
+        rules.delete_topic_with_broker_registration && self.mappings.is_empty()
     }
 
     /// Only the master registers topics. From 5.0 on, the smallest slave does so if there is no
@@ -105,7 +112,7 @@ impl RouteTable {
     pub(crate) fn register(
         &mut self,
         registration: Registration,
-        rules: &RouteOptions,
+        rules: &NamesrvConfig,
         now: Millis,
     ) -> Result<RegisterResult, RegisterError> {
         let broker = self.brokers.get(registration.broker_name.as_str());
@@ -163,7 +170,7 @@ impl RouteTable {
     fn accept(
         &mut self,
         registration: Registration,
-        rules: &RouteOptions,
+        rules: &NamesrvConfig,
         now: Millis,
     ) -> RegisterResult {
         let Registration { broker_id, enable_acting_master, data_version, .. } = registration;
@@ -187,8 +194,8 @@ impl RouteTable {
             || broker.cluster != registration.cluster
             || broker.zone_name != registration.zone_name
             || broker.enable_acting_master != acting;
-        broker.cluster = registration.cluster;
-        broker.zone_name = registration.zone_name;
+        broker.cluster = registration.cluster.clone();
+        broker.zone_name = registration.zone_name.clone();
         broker.enable_acting_master = acting;
 
         // Java uses 0 for a broker without members, so the first member does not count as a change.
@@ -204,7 +211,6 @@ impl RouteTable {
             }
             !same || *id == broker_id
         });
-        let ha_server_addr = registration.ha_server_addr;
         let replaced = broker.members.insert(broker_id, member);
         shows |= replaced.as_ref().is_none_or(|old| old.addr != registration.broker_addr);
         let all_changed = replaced.is_none() || known != Some(data_version);
@@ -236,42 +242,41 @@ impl RouteTable {
                 ha_server_addr: master.ha_server_addr.clone(),
             });
         let notice = (min_changed && rules.notify_min_broker_id_changed)
-            .then(|| broker.min_id_change(None, Some(ha_server_addr)))
+            .then(|| broker.min_id_change(None, Some(registration.ha_server_addr.clone())))
             .flatten();
         if shows {
             self.cache.clear();
         }
         if has_say {
-            self.take_topics(
-                &name,
-                RegisteredTopics {
-                    configs: registration.topics,
-                    mappings: registration.mappings,
-                    all_changed,
-                    wipe_write: broker_id != MASTER_ID && acting,
-                },
-                rules,
-            );
+            self.take_topics(&name, registration, all_changed, rules);
         }
         RegisterResult::Accepted { new: known.is_none(), duplicate, master, notice }
     }
 
-    fn take_topics(&mut self, broker: &Arc<str>, topics: RegisteredTopics, rules: &RouteOptions) {
-        if rules.deletes_unlisted(&topics.mappings)
+    /// `all_changed` is true if existing rows are replaced, too.
+    fn take_topics(
+        &mut self,
+        broker: &Arc<str>,
+        new: Registration,
+        all_changed: bool,
+        rules: &NamesrvConfig,
+    ) {
+        let wipe_write = new.broker_id != MASTER_ID && new.enable_acting_master == Some(true);
+        if new.deletes_unlisted(rules)
             && let Some(entry) = self.brokers.get_mut(broker)
         {
-            let left_out = |name: &Arc<str>| !topics.configs.contains_key(name.as_ref());
+            let left_out = |name: &Arc<str>| !new.topics.contains_key(name.as_ref());
             let names: Vec<Arc<str>> = entry.topics.extract_if(left_out).collect();
             self.remove_rows(broker, &names);
         }
-        for (key, config) in topics.configs {
+        for (key, config) in new.topics {
             let name = if config.topic_name.is_empty() { key } else { config.topic_name };
             let known =
                 self.topics.get(name.as_str()).is_some_and(|topic| topic.find(broker).is_ok());
-            if known && !topics.all_changed {
+            if known && !all_changed {
                 continue;
             }
-            let perm = if topics.wipe_write { config.perm & !PERM_WRITE } else { config.perm };
+            let perm = if wipe_write { config.perm & !PERM_WRITE } else { config.perm };
             self.put_row(
                 &name,
                 QueueDataRow {
@@ -284,10 +289,10 @@ impl RouteTable {
                 },
             );
         }
-        if !topics.all_changed {
+        if !all_changed {
             return;
         }
-        for (name, mapping) in topics.mappings {
+        for (name, mapping) in new.mappings {
             // Brokers send only their own part of a static topic, so others are ignored.
             if mapping.bname != broker.as_ref() {
                 continue;
@@ -362,15 +367,6 @@ impl RouteTable {
         }
         Ok(())
     }
-}
-
-/// The topics of a registration.
-struct RegisteredTopics {
-    configs: BTreeMap<String, TopicConfig>,
-    mappings: BTreeMap<String, TopicQueueMappingInfo>,
-    /// True if existing rows are replaced, too.
-    all_changed: bool,
-    wipe_write: bool,
 }
 
 impl Broker {

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use skua_config::NamesrvConfig;
 use skua_protocol::body::{PERM_READ, PERM_WRITE};
 
-use super::{Broker, BrokerReplica, MinBrokerIdChange, RouteOptions, RouteTable, estimate};
+use super::{Broker, BrokerReplica, MinBrokerIdChange, RouteTable, estimate};
 
 /// The removed members, and the notices to send about them.
 #[derive(Default)]
@@ -27,7 +28,7 @@ impl RouteTable {
     /// Removes each member for which `leaves` is true. It gets the broker name and the member.
     pub(crate) fn remove_members(
         &mut self,
-        rules: &RouteOptions,
+        rules: &NamesrvConfig,
         leaves: impl Fn(&str, &BrokerReplica) -> bool,
     ) -> RemovalResult {
         let mut removed = RemovalResult::default();

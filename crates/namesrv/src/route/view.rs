@@ -4,15 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use skua_config::NamesrvConfig;
 use skua_protocol::body::{
     BrokerData, BrokerMemberGroup, ClusterInfo, PERM_WRITE, QueueData, RouteData, TopicList,
 };
 use skua_protocol::json;
 use skua_protocol::names::SYNC_BROKER_MEMBER_PREFIX;
 
-use super::{
-    Broker, BrokerReplica, MASTER_ID, QueueDataRow, RouteOptions, RouteTable, TopicRoute, estimate,
-};
+use super::{Broker, BrokerReplica, MASTER_ID, QueueDataRow, RouteTable, TopicRoute, estimate};
 use crate::memory::{ResponseSizeLimit, ResponseTooLong, text_bytes};
 
 /// Topic system flag bits (Java: `TopicSysFlag`).
@@ -66,7 +65,7 @@ impl RouteTable {
     pub(crate) fn encoded_route(
         &mut self,
         name: &str,
-        rules: &RouteOptions,
+        rules: &NamesrvConfig,
         order_conf: impl FnOnce() -> Option<String>,
     ) -> Result<Option<Bytes>, ResponseTooLong> {
         if let Some(encoded) = self.cache.get(name) {
@@ -82,7 +81,7 @@ impl RouteTable {
     pub(crate) fn route(
         &self,
         name: &str,
-        rules: &RouteOptions,
+        rules: &NamesrvConfig,
     ) -> Result<Option<RouteData>, ResponseTooLong> {
         let Some(topic) = self.topics.get(name) else { return Ok(None) };
         let of_row = |row: &QueueDataRow| row.bytes() + self.bytes_of_broker(&row.broker);
@@ -249,7 +248,7 @@ fn build(
     name: &str,
     topic: &TopicRoute,
     brokers: &BTreeMap<Arc<str>, Broker>,
-    rules: &RouteOptions,
+    rules: &NamesrvConfig,
 ) -> RouteData {
     let mut route = RouteData::default();
     for row in &topic.rows {
