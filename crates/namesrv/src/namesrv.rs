@@ -7,7 +7,6 @@ use skua_config::{ConfigRequester, Properties, Reloadable, Settings, properties}
 use skua_protocol::body::{KnownBrokers, LossCause, LostBroker};
 use skua_protocol::json::JsonError;
 use skua_protocol::memory::MemoryBudget;
-use skua_protocol::request::NotifyMinBrokerIdChange;
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis};
 
@@ -245,20 +244,10 @@ impl Namesrv {
 
     /// Tells brokers about a new smallest broker id. Do not call this while the state is locked.
     pub(crate) fn notify(&self, notices: impl IntoIterator<Item = MinBrokerIdChange>) {
-        for notice in notices {
-            tracing::info!(
-                id = notice.min_broker_id,
-                addr = notice.min_broker_addr,
-                "smallest broker id changed"
-            );
-            let header = NotifyMinBrokerIdChange {
-                min_broker_id: Some(notice.min_broker_id),
-                broker_name: None,
-                min_broker_addr: Some(notice.min_broker_addr.into()),
-                offline_broker_addr: notice.offline_broker_addr.map(Into::into),
-                ha_broker_addr: notice.ha_broker_addr.map(Into::into),
-            };
-            for addr in &notice.tell {
+        for MinBrokerIdChange { header, tell } in notices {
+            let (id, addr) = (header.min_broker_id, header.min_broker_addr.as_deref());
+            tracing::info!(id, addr, "smallest broker id changed");
+            for addr in &tell {
                 self.outbound.one_way(addr, Command::request(&header).one_way());
             }
         }

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use skua_protocol::body::{DataVersion, PERM_READ, PERM_WRITE, TopicQueueMappingInfo};
 use skua_protocol::memory::MemoryBudget;
 use skua_protocol::names::MASTER_ID;
+use skua_protocol::request::NotifyMinBrokerIdChange;
 use skua_protocol::service::Peer;
 use skua_protocol::{Millis, QueueCount};
 
@@ -37,12 +38,8 @@ pub(crate) const BROKER_TIMEOUT_MS: i64 = 120_000;
 const DISPLACED_BROKERS_MAX: usize = 8;
 
 /// A notice for the members of a broker whose smallest broker id has changed.
-#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct MinBrokerIdChange {
-    pub min_broker_id: i64,
-    pub min_broker_addr: String,
-    pub offline_broker_addr: Option<String>,
-    pub ha_broker_addr: Option<String>,
+    pub header: NotifyMinBrokerIdChange,
     /// Addresses of the members to tell.
     pub tell: Vec<String>,
 }

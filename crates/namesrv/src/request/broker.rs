@@ -122,12 +122,12 @@ fn take(
         lost.came(&name, id, &addr, routes.has_master(&name));
     }
     with_groups.iter().for_each(|topic| message_groups.update_broker(topic, &name, routes, now));
+    let mut header = routes.registration_response(&name, id);
     let order_conf = returns_order_conf.then(|| state.kv.namespace(ORDER_TOPIC_CONFIG)).flatten();
     drop(state);
 
-    let mut header = RegisterBrokerResponse::default();
     match registered {
-        Ok(RegisterResult::Accepted { new, duplicate, master, notice }) => {
+        Ok(RegisterResult::Accepted { new, duplicate, notice }) => {
             if new {
                 tracing::info!(broker = %name, id, %addr, "broker registered");
             }
@@ -144,16 +144,13 @@ fn take(
                      at addr; if both run, stop one"
                 );
             }
-            if let Some(master) = master {
-                header.master_addr = Some(master.addr.into());
-                header.ha_server_addr = Some(master.ha_server_addr.into());
-            }
             namesrv.notify(notice);
         }
         Ok(RegisterResult::Outdated { holder }) => {
             skua_coverage::warn!(broker = %name, id, %addr, other = %holder, "registration ignored: two connected brokers have the same name and id, and the other one has a newer state version");
             // A replaced master of Skua stops when it reads this. A master of RocketMQ does not use it.
-            header.master_addr = (id == 0).then(|| holder.into());
+            let master_addr = (id == 0).then(|| holder.into());
+            header = RegisterBrokerResponse { master_addr, ha_server_addr: None };
         }
         Err(RegisterError::Full(full)) => return Err(full.into()),
         Err(error) => {

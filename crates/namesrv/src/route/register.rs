@@ -6,6 +6,7 @@ use std::sync::Arc;
 use skua_config::NamesrvConfig;
 use skua_protocol::Millis;
 use skua_protocol::body::{DataVersion, PERM_WRITE, QueueData, TopicConfig, TopicQueueMappingInfo};
+use skua_protocol::request::{NotifyMinBrokerIdChange, RegisterBrokerResponse};
 use skua_protocol::service::Peer;
 
 use super::{
@@ -71,22 +72,13 @@ impl Registration {
     }
 }
 
-/// The master of a slave.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Master {
-    pub addr: String,
-    pub ha_server_addr: String,
-}
-
 /// The result of an accepted or ignored registration.
-#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum RegisterResult {
     Accepted {
         /// True if the address was unknown before.
         new: bool,
         /// The address of a connected broker that has lost this id without a change of roles.
         duplicate: Option<String>,
-        master: Option<Master>,
         notice: Option<MinBrokerIdChange>,
     },
     /// Another address has registered the same broker id with a newer state version, so this
@@ -152,6 +144,16 @@ impl RouteTable {
         };
         debug_assert!(self.account.used() <= admitted, "the growth was underestimated");
         Ok(registered)
+    }
+
+    /// The answer to an accepted registration. A slave gets the addresses of its master.
+    pub(crate) fn registration_response(&self, name: &str, id: i64) -> RegisterBrokerResponse {
+        let broker = self.brokers.get(name).filter(|_| id != MASTER_ID);
+        let master = broker.and_then(|broker| broker.members.get(&MASTER_ID));
+        RegisterBrokerResponse {
+            master_addr: master.map(|master| master.addr.as_str().into()),
+            ha_server_addr: master.map(|master| master.ha_server_addr.as_str().into()),
+        }
     }
 
     /// Removes the rows of this address. It has lost its old broker id and may not have the new
@@ -234,13 +236,6 @@ impl RouteTable {
 
         self.account.replace(bytes_before, broker.bytes(&name));
 
-        let master = (broker_id != MASTER_ID)
-            .then(|| broker.members.get(&MASTER_ID))
-            .flatten()
-            .map(|master| Master {
-                addr: master.addr.clone(),
-                ha_server_addr: master.ha_server_addr.clone(),
-            });
         let notice = (min_changed && rules.notify_min_broker_id_changed)
             .then(|| broker.min_id_change(None, Some(registration.ha_server_addr.clone())))
             .flatten();
@@ -250,7 +245,7 @@ impl RouteTable {
         if has_say {
             self.take_topics(&name, registration, all_changed, rules);
         }
-        RegisterResult::Accepted { new: known.is_none(), duplicate, master, notice }
+        RegisterResult::Accepted { new: known.is_none(), duplicate, notice }
     }
 
     /// `all_changed` is true if existing rows are replaced, too.
@@ -380,12 +375,13 @@ impl Broker {
         let (&min_broker_id, min) = self.members.first_key_value()?;
         let all = offline_broker_addr.is_some() || self.members.len() == 1;
         let tell = self.members.iter().filter(|(id, _)| all || **id != min_broker_id);
-        Some(MinBrokerIdChange {
-            min_broker_id,
-            min_broker_addr: min.addr.clone(),
-            offline_broker_addr,
-            ha_broker_addr,
-            tell: tell.map(|(_, member)| member.addr.clone()).collect(),
-        })
+        let header = NotifyMinBrokerIdChange {
+            min_broker_id: Some(min_broker_id),
+            broker_name: None,
+            min_broker_addr: Some(min.addr.as_str().into()),
+            offline_broker_addr: offline_broker_addr.map(Into::into),
+            ha_broker_addr: ha_broker_addr.map(Into::into),
+        };
+        Some(MinBrokerIdChange { header, tell: tell.map(|(_, it)| it.addr.clone()).collect() })
     }
 }
