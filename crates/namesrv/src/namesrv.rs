@@ -46,9 +46,9 @@ pub struct Namesrv {
     settings: Reloadable<Settings>,
     files: Arc<dyn FileStorage>,
     outbound: Arc<dyn BrokerNotifier>,
-    started: Millis,
-    /// `externalListenPort` at the start.
-    external_port: Option<u16>,
+    pub(crate) started: Millis,
+    /// The port at which clients get the external addresses of brokers: `externalListenPort` at the start.
+    pub(crate) external_port: Option<u16>,
     state: Mutex<NamesrvState>,
     /// Held while a file is changed and written. Taken before `state`, and never by the task of a
     /// connection.
@@ -56,7 +56,8 @@ pub struct Namesrv {
     /// Held while a long body is decoded and applied, so that only one has `body_memory` at a time.
     /// Taken before `state`, and never by the task of a connection.
     decoding: Mutex<()>,
-    body_memory: usize,
+    /// The most bytes that a decoded body may take.
+    pub(crate) body_memory: usize,
 }
 
 pub(crate) struct NamesrvState {
@@ -165,11 +166,6 @@ impl Namesrv {
         self.settings.load()
     }
 
-    /// The port at which clients get the external addresses of brokers.
-    pub(crate) fn external_port(&self) -> Option<u16> {
-        self.external_port
-    }
-
     /// Returns the memory that each part uses, and its limit.
     pub fn accounts(&self) -> [MemoryQuota; 4] {
         let state = self.state();
@@ -224,18 +220,9 @@ impl Namesrv {
         }
     }
 
-    /// The most bytes that a decoded body may take.
-    pub(crate) fn body_memory(&self) -> usize {
-        self.body_memory
-    }
-
     /// Waits until no other long body is in memory in its decoded form.
     pub(crate) fn decoding(&self) -> MutexGuard<'_, ()> {
         lock(&self.decoding)
-    }
-
-    pub(crate) fn started(&self) -> Millis {
-        self.started
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, NamesrvState> {

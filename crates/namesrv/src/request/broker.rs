@@ -57,7 +57,7 @@ fn read_registration(
     if sum != 0 && sum as u32 != crc32(&request.body) {
         return Err(RequestError::BodyChecksum);
     }
-    let body = read_body(&request.body, request.version, namesrv.body_memory())?;
+    let body = read_body(&request.body, request.version, namesrv.body_memory)?;
     let topics = body.topic_config_serialize_wrapper;
     Ok(Registration {
         cluster: header.cluster_name.to_string(),
@@ -112,7 +112,7 @@ fn take(
     let returns_order_conf = settings.namesrv.return_order_topic_config_to_broker;
     let (name, id) = (registration.broker_name.clone(), registration.broker_id);
     let addr = registration.broker_addr.clone();
-    let lacks_external = namesrv.external_port().is_some() && registration.external_addr.is_none();
+    let lacks_external = namesrv.external_port.is_some() && registration.external_addr.is_none();
 
     let NamesrvState { routes, message_groups, lost, .. } = &mut *state;
     let with_groups = registration.topics.values().filter(|config| message_groups.is_for(config));

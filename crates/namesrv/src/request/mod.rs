@@ -32,7 +32,7 @@ struct RequestContext {
 
 impl RequestContext {
     fn network(&self) -> ClientNetwork {
-        let external = self.namesrv.external_port();
+        let external = self.namesrv.external_port;
         if external == Some(self.peer.local_addr().port()) {
             ClientNetwork::External
         } else {

@@ -62,7 +62,7 @@ fn route(
     let settings = namesrv.settings();
     let config = &settings.namesrv;
     if config.need_wait_for_service
-        && now.since(namesrv.started()) < i64::from(config.wait_seconds_for_service) * 1000
+        && now.since(namesrv.started) < i64::from(config.wait_seconds_for_service) * 1000
     {
         return Err(RequestError::NotReady);
     }

@@ -67,7 +67,7 @@ fn register_now(namesrv: &Namesrv, request: &Command, now: Millis) -> HandlerRes
     if request.body.is_empty() {
         return Ok(Command::success());
     }
-    let memory = namesrv.body_memory();
+    let memory = namesrv.body_memory;
     let route: RouteData = json::from_slice_within(&request.body, memory)
         .map_err(|error| RequestError::of_body("TopicRouteData", error, memory))?;
     let registered = namesrv.state().routes.register_topic(&topic, &route.queue_datas, now);
