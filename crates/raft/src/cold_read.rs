@@ -38,21 +38,12 @@ pub struct LogRead {
     is_damaged: bool,
 }
 
-#[derive(Debug)]
-struct PendingRead {
-    number: u64,
-    range: Range<u64>,
-    is_damaged: bool,
-    purpose: ReadPurpose,
-}
-
 /// The reads in progress, and the ranges that were read or repaired last.
 #[derive(Debug, Default)]
 pub(crate) struct ColdReads {
-    next_number: u64,
     /// The reads that the owner has not got yet.
     pub effects: Vec<RaftEffect>,
-    under_way: VecDeque<PendingRead>,
+    under_way: Vec<(LogRead, ReadPurpose)>,
     warm: VecDeque<Range<u64>>,
     /// Ranges that were repaired, or where the repair failed.
     repaired: VecDeque<Range<u64>>,
@@ -81,45 +72,37 @@ impl ColdReads {
     }
 
     fn add(&mut self, range: Range<u64>, is_damaged: bool, purpose: ReadPurpose) {
-        let range = range.start..range.end.min(range.start.saturating_add(READ_BYTES_MAX));
-        let is_known = self.under_way.iter().any(|reading| reading.range == range);
+        let (at, len) = (range.start, READ_BYTES_MAX.min(range.end - range.start));
+        let is_known = self.under_way.iter().any(|(read, _)| read.at == at && read.len == len);
         if is_known || self.under_way.len() >= CONCURRENT_READS_MAX {
             return;
         }
-        self.next_number += 1;
-        let number = self.next_number;
-        let read = LogRead { at: range.start, len: range.end - range.start, is_damaged };
-        self.effects.push(RaftEffect::Read { number, read });
-        self.under_way.push_back(PendingRead { number, range, is_damaged, purpose });
+        let read = LogRead { at, len, is_damaged };
+        self.effects.push(RaftEffect::Read(read));
+        self.under_way.push((read, purpose));
     }
 
     /// Marks a read as finished. Returns who needs the bytes.
-    pub(crate) fn done(&mut self, number: u64) -> Option<ReadPurpose> {
-        let nth = self.under_way.iter().position(|reading| reading.number == number)?;
-        let reading = self.under_way.remove(nth)?;
-        let done = if reading.is_damaged { &mut self.repaired } else { &mut self.warm };
+    pub(crate) fn done(&mut self, read: LogRead) -> Option<ReadPurpose> {
+        let nth = self.under_way.iter().position(|(other, _)| *other == read)?;
+        let (_, purpose) = self.under_way.remove(nth);
+        let done = if read.is_damaged { &mut self.repaired } else { &mut self.warm };
         if done.len() >= CACHED_RANGES_MAX {
             done.pop_front();
         }
-        done.push_back(reading.range);
-        Some(reading.purpose)
+        done.push_back(read.at..read.at + read.len);
+        Some(purpose)
     }
 }
 
-/// Carries out [`RaftEffect::Read`](crate::RaftEffect::Read), on a thread of its own.
-#[derive(Clone, Debug)]
-pub struct ColdReader {
-    pub(crate) store: std::sync::Arc<Store>,
-}
-
-impl ColdReader {
-    /// Brings a range of the log into memory. If the range no longer exists, the group notices that
-    /// when it reads the bytes.
-    pub fn read(&self, read: LogRead) {
-        let LogRead { at, len, is_damaged } = read;
+impl LogRead {
+    /// Brings the range into memory, and waits for the disk. If the range no longer exists, the group
+    /// notices that when it reads the bytes.
+    pub fn run(self, store: &Store) {
+        let Self { at, len, is_damaged } = self;
         if is_damaged {
             // Without another copy the bytes are sent as they are, and the receiver refuses them.
-            if let Err(cause) = self.store.refetch(PhysicalOffset(at), len) {
+            if let Err(cause) = store.refetch(PhysicalOffset(at), len) {
                 skua_coverage::warn!(%cause, "damaged bytes cannot be replaced");
             }
             return;
@@ -128,7 +111,7 @@ impl ColdReader {
         let mut from = at;
         while from < end {
             let len = READ_CHUNK_BYTES.min(end - from);
-            if self.store.log_bytes(PhysicalOffset(from), len as usize).is_err() {
+            if store.log_bytes(PhysicalOffset(from), len as usize).is_err() {
                 return;
             }
             from += len;

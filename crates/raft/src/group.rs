@@ -22,7 +22,7 @@ use skua_protocol::blocking::block_in_place;
 use skua_protocol::{Millis, PhysicalOffset};
 use skua_store::StoreControl;
 
-use crate::cold_read::{ColdReader, LogRead, ReadPurpose};
+use crate::cold_read::{LogRead, ReadPurpose};
 use crate::error::GroupError;
 use crate::frame::{self, FrameBody, FrameHeader, PeerHello};
 use crate::log::SharedLog;
@@ -58,11 +58,8 @@ pub enum RaftEffect {
     Sync {
         number: u64,
     },
-    /// Read or repair a range of the log, then call [`RaftNode::read_done`].
-    Read {
-        number: u64,
-        read: LogRead,
-    },
+    /// Call [`LogRead::run`] on another thread, then [`RaftNode::read_done`].
+    Read(LogRead),
     Role(RaftRole),
     /// The log is committed up to this offset. Call `Store::dispatch_inline`.
     Committed(PhysicalOffset),
@@ -135,14 +132,9 @@ impl RaftNode {
         self.effects.drain(..).collect()
     }
 
-    /// The reader that carries out [`RaftEffect::Read`].
-    pub fn reader(&self) -> ColdReader {
-        ColdReader { store: self.store.shared() }
-    }
-
-    /// Tells the group that the read with this number has finished.
-    pub fn read_done(&mut self, number: u64) -> Result<(), GroupError> {
-        let purpose = self.log.lock().cold.done(number);
+    /// Tells the group that a read has finished.
+    pub fn read_done(&mut self, read: LogRead) -> Result<(), GroupError> {
+        let purpose = self.log.lock().cold.done(read);
         // While a `Ready` waits for space, nothing is sent. The peer's next answer starts the read
         // again.
         match purpose.filter(|_| self.pending.is_none()) {

@@ -22,8 +22,8 @@
 //!         Effect::Sync { number }     => on another thread `store.flush_now()`, then
 //!                                        `synced(number)` here, in the order of the numbers;
 //!                                        the last number stands for all before it
-//!         Effect::Read { number, read }  => on another thread `group.reader().read(read)`, then
-//!                                        `read_done(number)` here
+//!         Effect::Read(read)          => on another thread `read.run(&store)`, then
+//!                                        `read_done(read)` here
 //!         Effect::Role(role)          => change the broker's role at once
 //!         Effect::Committed(offset)   => `store.dispatch_inline()`, after all other effects
 //!     }
@@ -67,7 +67,7 @@ mod state;
 mod status;
 mod wire;
 
-pub use cold_read::{ColdReader, LogRead};
+pub use cold_read::LogRead;
 pub use error::{ChangeError, FrameError, GroupError, OpenError};
 pub use frame::{FRAME_HEADER_LEN, frame_len, is_append_or_heartbeat};
 pub use group::{LogHint, RaftEffect, RaftNode, SenderKind, log_hint};

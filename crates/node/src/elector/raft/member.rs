@@ -14,7 +14,7 @@ use futures_util::task::AtomicWaker;
 use skua_protocol::blocking::block_in_place;
 use skua_protocol::sync::lock;
 use skua_raft::{
-    ChangeError, ColdReader, GroupError, LogRead, RaftEffect, RaftNode, RaftNodeStatus, RaftRole,
+    ChangeError, GroupError, LogRead, RaftEffect, RaftNode, RaftNodeStatus, RaftRole,
     is_append_or_heartbeat,
 };
 use skua_store::{Epoch, StoreControl, WorkerStep};
@@ -35,7 +35,7 @@ type RaftCall = Box<dyn FnOnce(&mut RaftNode) -> Result<(), ChangeError> + Send>
 /// Few events wait at a time, because the group limits its syncs and reads, and operators take turns.
 enum RaftEvent {
     Synced(u64),
-    Read(u64),
+    Read(LogRead),
     Call(RaftCall, oneshot::Sender<Result<(), ChangeError>>),
     EndDoubt,
     Leave,
@@ -46,7 +46,7 @@ enum RaftEvent {
 struct RaftCore {
     group: RaftNode,
     syncs: UnboundedSender<u64>,
-    reads: UnboundedSender<(u64, LogRead)>,
+    reads: UnboundedSender<LogRead>,
     roles: watch::Sender<RaftRole>,
     is_closed: bool,
 }
@@ -198,7 +198,7 @@ impl RaftDriver {
         let syncing = sync_all(runtime.clone(), store.clone(), numbers, sender.clone());
         runtime.spawn_thread("raft-sync", syncing)?;
         let (reads, wanted) = unbounded_channel();
-        runtime.spawn_thread("raft-read", read_all(group.reader(), wanted, sender.clone()))?;
+        runtime.spawn_thread("raft-read", read_all(store.clone(), wanted, sender.clone()))?;
         net.publish(group.status());
         let inner = SharedRaftState {
             runtime: runtime.clone(),
@@ -312,7 +312,7 @@ impl SharedRaftState {
     fn handle(&self, core: &mut RaftCore, event: RaftEvent) -> Result<(), GroupError> {
         match event {
             RaftEvent::Synced(number) => core.group.synced(number)?,
-            RaftEvent::Read(number) => core.group.read_done(number)?,
+            RaftEvent::Read(read) => core.group.read_done(read)?,
             RaftEvent::Call(call, done) => {
                 let result = call(&mut core.group);
                 self.net.publish(core.group.status());
@@ -335,8 +335,8 @@ impl SharedRaftState {
                 RaftEffect::Sync { number } => {
                     let _ = core.syncs.send(number);
                 }
-                RaftEffect::Read { number, read } => {
-                    let _ = core.reads.send((number, read));
+                RaftEffect::Read(read) => {
+                    let _ = core.reads.send(read);
                 }
                 RaftEffect::Role(role) => {
                     self.net.publish(core.group.status());
@@ -370,15 +370,15 @@ fn sync_all(
 }
 
 fn read_all(
-    reader: ColdReader,
-    mut wanted: UnboundedReceiver<(u64, LogRead)>,
+    store: StoreControl,
+    mut wanted: UnboundedReceiver<LogRead>,
     events: UnboundedSender<RaftEvent>,
 ) -> WorkerStep {
     Box::new(move |context| {
         let Poll::Ready(next) = wanted.poll_recv(context) else { return Some(IDLE_SLEEP) };
-        let (number, read) = next?;
-        reader.read(read);
-        events.send(RaftEvent::Read(number)).ok().map(|()| Duration::ZERO)
+        let read = next?;
+        read.run(&store);
+        events.send(RaftEvent::Read(read)).ok().map(|()| Duration::ZERO)
     })
 }
 

@@ -249,13 +249,13 @@ impl Cluster {
                         incarnation.syncs.push_back((number, after.max(self.now + takes)));
                     }
                 }
-                RaftEffect::Read { number, read } => {
+                RaftEffect::Read(read) => {
                     let takes = 1 + self.random.below(40) as i64;
                     if let Some(incarnation) =
                         self.nodes.get_mut(&id).and_then(|n| n.incarnation.as_mut())
                     {
                         let after = incarnation.reads.back().map_or(self.now, |(.., at)| *at);
-                        incarnation.reads.push_back((number, read, after.max(self.now + takes)));
+                        incarnation.reads.push_back((read, after.max(self.now + takes)));
                     }
                 }
                 RaftEffect::Role(role) => self.role(id, role),
@@ -371,13 +371,13 @@ impl Cluster {
                 return;
             };
             let due = incarnation.reads.front().filter(|(.., at)| *at <= now).copied();
-            let Some((number, read, _)) = due else { break };
+            let Some((read, _)) = due else { break };
             incarnation.reads.pop_front();
             self.cold_reads += 1;
             let Some(node) = self.nodes.get_mut(&id) else { return };
             node.run(|incarnation| {
-                incarnation.group.reader().read(read);
-                incarnation.group.read_done(number)
+                read.run(&incarnation.store);
+                incarnation.group.read_done(read)
             });
             self.after(id);
         }

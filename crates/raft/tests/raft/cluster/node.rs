@@ -27,8 +27,8 @@ pub(crate) struct Incarnation {
     pub role: RaftRole,
     /// The number of each requested sync, and when it will be done.
     pub syncs: VecDeque<(u64, i64)>,
-    /// The number of each requested read, and when it will be done.
-    pub reads: VecDeque<(u64, LogRead, i64)>,
+    /// Each requested read, and when it will be done.
+    pub reads: VecDeque<(LogRead, i64)>,
 }
 
 pub(crate) struct Node {

@@ -79,9 +79,9 @@ fn run(edits: &[u8]) -> Result<bool, GroupError> {
                         store.flush_now().expect("a healthy disk");
                         node.synced(number)?;
                     }
-                    RaftEffect::Read { number, read } => {
-                        node.reader().read(read);
-                        node.read_done(number)?;
+                    RaftEffect::Read(read) => {
+                        read.run(store);
+                        node.read_done(read)?;
                     }
                     RaftEffect::Committed(_) => _ = store.dispatch(),
                     RaftEffect::Role(_) => {}
