@@ -38,7 +38,7 @@ use snapshot::{IncomingSnapshot, OutgoingSnapshot};
 use suspect::CatchUpTarget;
 
 pub(crate) use open::check_owner;
-pub use open::{LogHint, log_hint};
+pub use open::prepare_store;
 pub use receive::SenderKind;
 
 /// Milliseconds between two greetings to all members, and between two checks for expired entries.

@@ -16,6 +16,7 @@ use skua_store::Disk;
 use skua_store::disk::{DiskError, DiskFile, DiskResult, FileAllocation};
 
 use crate::dirty::DirtyFiles;
+use crate::options::RaftOptions;
 use crate::slot::{IndexSlot, SLOT_LEN};
 
 const HEADER_LEN: usize = 64;
@@ -46,7 +47,7 @@ struct IndexFile {
 pub(crate) struct RaftIndex {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
-    dirty: Arc<DirtyFiles>,
+    pub dirty: Arc<DirtyFiles>,
     file_slots: u64,
     base: CompactedEntry,
     last: u64,
@@ -64,17 +65,14 @@ impl RaftIndex {
     /// before.
     pub(crate) fn open(
         disk: Arc<dyn Disk>,
-        root: &Path,
-        dirty: Arc<DirtyFiles>,
-        file_slots: u64,
+        options: &RaftOptions,
         base: CompactedEntry,
     ) -> DiskResult<Self> {
-        let dir = Self::dir(root);
         let mut index = Self {
             disk,
-            dir,
-            dirty,
-            file_slots,
+            dir: Self::dir(&options.root),
+            dirty: Arc::default(),
+            file_slots: options.index_file_slots,
             base,
             last: base.index,
             files: VecDeque::new(),

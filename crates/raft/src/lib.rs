@@ -5,9 +5,8 @@
 //! calls the group from one thread at a time and carries out the effects that the group returns:
 //!
 //! ```text
-//! let LogHint { confirmed, void_from, .. } = skua_raft::log_hint(disk.clone(), &options)?;
-//! let store = StoreOptions { confirmed: Some(confirmed), void_from, .. };
-//! let store = StoreControl::new(Store::open(store, ..)?);
+//! skua_raft::prepare_store(disk.clone(), &options, &mut store_options)?;
+//! let store = StoreControl::new(Store::open(store_options, ..)?);
 //! let mut group = Group::open(options, disk, store, now)?;
 //! store.on_round(wake the owner);                // which then calls group.log_grew()
 //! loop {
@@ -70,7 +69,7 @@ mod wire;
 pub use cold_read::LogRead;
 pub use error::{ChangeError, FrameError, GroupError, OpenError};
 pub use frame::{FRAME_HEADER_LEN, frame_len, is_append_or_heartbeat};
-pub use group::{LogHint, RaftEffect, RaftNode, SenderKind, log_hint};
+pub use group::{RaftEffect, RaftNode, SenderKind, prepare_store};
 pub use members::MembershipChange;
 pub use options::{IN_FLIGHT_BYTES_MAX, LostWrites, Peer, PeerId, RaftOptions};
 pub use restore::{RestoredMember, restore_single_member};

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use skua_store::Disk;
 
-use crate::dirty::DirtyFiles;
 use crate::error::OpenError;
 use crate::frame::NO_ORIGIN;
 use crate::index::RaftIndex;
@@ -50,9 +49,7 @@ pub fn restore_single_member(
     if state.copying {
         return refuse("its log is an incomplete copy");
     }
-    let dirty = Arc::new(DirtyFiles::default());
-    let slots = options.index_file_slots;
-    let index = RaftIndex::open(Arc::clone(disk), root, dirty, slots, state.base)?;
+    let index = RaftIndex::open(Arc::clone(disk), options, state.base)?;
     let sole = RestoredMember {
         last: index.last(),
         known: state.committed.min(index.last()),

@@ -6,13 +6,12 @@ use std::sync::{Arc, Mutex};
 
 use raft::{Config, RawNode};
 use skua_protocol::{Millis, PhysicalOffset};
-use skua_store::{Disk, Store, StoreControl};
+use skua_store::{Disk, Store, StoreControl, StoreOptions};
 
 use super::lost_store::LostStoreCheck;
 use super::{RaftNode, RaftRole};
 use crate::cold_read::ColdReads;
 use crate::conf_change::ConfChangeLog;
-use crate::dirty::DirtyFiles;
 use crate::error::OpenError;
 use crate::frame::NO_ORIGIN;
 use crate::index::{CompactedEntry, RaftIndex};
@@ -26,40 +25,33 @@ use crate::state::{Loss, PersistentState, StateFile};
 /// The number of bytes at the start of the log that its origin is made of.
 const LOG_FINGERPRINT_BYTES: usize = 1 << 16;
 
-/// Facts about its group that the store must know when it is opened.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LogHint {
-    /// For `StoreOptions::confirmed`: how far the log is known to be committed. `u64::MAX` if there
-    /// is no group yet.
-    pub confirmed: u64,
-    /// For `StoreOptions::void_from`: no entry of the group is after this offset. The log may be in
-    /// any state there if the machine stopped while the log was being truncated.
-    pub void_from: Option<u64>,
-}
-
-/// Reads what the store must know before it is opened.
-pub fn log_hint(disk: Arc<dyn Disk>, options: &RaftOptions) -> Result<LogHint, OpenError> {
-    let root = &options.root;
-    let Some((_, state)) = StateFile::read(&disk, root)? else {
-        return Ok(LogHint { confirmed: u64::MAX, ..LogHint::default() });
+/// Sets the options in which a store needs facts about its group, before the store is opened.
+pub fn prepare_store(
+    disk: Arc<dyn Disk>,
+    options: &RaftOptions,
+    store: &mut StoreOptions,
+) -> Result<(), OpenError> {
+    let Some((_, state)) = StateFile::read(&disk, &options.root)? else {
+        // There is no group yet, so the whole log counts as committed.
+        store.confirmed = Some(u64::MAX);
+        return Ok(());
     };
-    let confirmed = if options.lost_writes == LostWrites::None {
-        state.committed_end
-    } else {
-        // After a power cut even committed bytes may be torn. Readers see nothing before the index
-        // was compared with the log.
-        0
-    };
-    let index = RaftIndex::open(disk, root, Arc::default(), options.index_file_slots, state.base)?;
-    let void_from = Some(index.end().max(state.committed_end));
-    Ok(LogHint { confirmed, void_from })
+    // After a power cut even committed bytes may be torn. Readers see nothing before the index was
+    // compared with the log.
+    let may_be_torn = options.lost_writes != LostWrites::None;
+    store.confirmed = Some(if may_be_torn { 0 } else { state.committed_end });
+    // No entry of the group is after this offset. The log may be in any state there if the machine
+    // stopped while the log was being truncated.
+    let index = RaftIndex::open(disk, options, state.base)?;
+    store.void_from = Some(index.end().max(state.committed_end));
+    Ok(())
 }
 
 impl RaftNode {
     /// Opens the member's files next to an opened store, or creates them. If there is no group yet
     /// and the store has messages, the group's log starts with them.
     ///
-    /// The store must have been opened with the result of [`log_hint`] for the same disk.
+    /// The store must have been opened with the options of [`prepare_store`] for the same disk.
     pub fn open(
         options: RaftOptions,
         disk: Arc<dyn Disk>,
@@ -84,10 +76,7 @@ impl RaftNode {
                 (file, state)
             }
         };
-        let dirty = Arc::new(DirtyFiles::default());
-        let slots = options.index_file_slots;
-        let index =
-            RaftIndex::open(Arc::clone(&disk), &root, Arc::clone(&dirty), slots, state.base)?;
+        let index = RaftIndex::open(Arc::clone(&disk), &options, state.base)?;
         let changes = ConfChangeLog::open(Arc::clone(&disk), &root)?;
 
         let previous = state.incarnation;
@@ -148,6 +137,7 @@ impl RaftNode {
 
         // The index must be synced with the log, because the log counts only as far as the index
         // goes.
+        let dirty = Arc::clone(&log.index.dirty);
         store.on_flush(Box::new(move || dirty.sync()));
         // After this sync everything that was found is durable.
         store.flush_now()?;

@@ -40,10 +40,7 @@ pub(crate) fn prepare_store(
     group: &RaftOptions,
     options: &mut StoreOptions,
 ) -> anyhow::Result<()> {
-    let hint = skua_raft::log_hint(runtime.disk().clone(), group).context("the group's files")?;
-    options.confirmed = Some(hint.confirmed);
-    options.void_from = hint.void_from;
-    Ok(())
+    skua_raft::prepare_store(runtime.disk().clone(), group, options).context("the group's files")
 }
 
 /// Opens the group's files and connects to the members.

@@ -12,7 +12,7 @@ use super::FILE;
 use skua_protocol::record::NewRecord;
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, QueueId};
-use skua_raft::{GroupError, LogHint, LogRead, PeerId, RaftNode, RaftOptions, RaftRole, log_hint};
+use skua_raft::{GroupError, LogRead, PeerId, RaftNode, RaftOptions, RaftRole, prepare_store};
 use skua_store::disk::{CrashKind, DiskFaults, SimDisk};
 use skua_store::{
     AppendReceipt, ConfirmFuture, CopyRequest, FileSize, RepairSource, ReplicaFetchResult,
@@ -166,11 +166,8 @@ impl Node {
         let disk = Arc::new(self.disk.clone());
         let clock = Millis(now + self.skew);
         let opened = catch_unwind(AssertUnwindSafe(|| {
-            let hint = log_hint(disk.clone(), &options).map_err(|e| e.to_string())?;
-            let LogHint { confirmed, void_from } = hint;
-            let confirmed = Some(confirmed);
-            let store =
-                StoreOptions { confirmed, void_from, other_copies, ..store_options(expires) };
+            let mut store = StoreOptions { other_copies, ..store_options(expires) };
+            prepare_store(disk.clone(), &options, &mut store).map_err(|e| e.to_string())?;
             let store = Store::open(store, disk.clone(), Millis(now)).map_err(|e| e.to_string())?;
             let store = StoreControl::new(store);
             let group = RaftNode::open(options, disk.clone(), store.clone(), clock);

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use skua_raft::{
-    FRAME_HEADER_LEN, GroupError, LogHint, Peer, PeerId, RaftEffect, RaftNode, RaftOptions,
-    frame_len, is_append_or_heartbeat, log_hint,
+    FRAME_HEADER_LEN, GroupError, Peer, PeerId, RaftEffect, RaftNode, RaftOptions, frame_len,
+    is_append_or_heartbeat, prepare_store,
 };
 use skua_store::disk::SimDisk;
-use skua_store::{Store, StoreControl, StoreOptions};
+use skua_store::{Store, StoreControl};
 
 use super::{START, edit, record, store_options};
 
@@ -28,8 +28,8 @@ fn member(id: u64, records: u32, ms: i64) -> (RaftNode, StoreControl) {
     let peers = (1..=3).map(|id| Peer { id: PeerId(id), address: format!("n{id}:1") }).collect();
     let options = RaftOptions::new("/store", "group", PeerId(id), peers);
     let options = RaftOptions { index_file_slots: 64, tick_ms: 100, ..options };
-    let LogHint { confirmed, void_from } = log_hint(disk.clone(), &options).expect("a hint");
-    let own = StoreOptions { confirmed: Some(confirmed), void_from, ..store_options() };
+    let mut own = store_options();
+    prepare_store(disk.clone(), &options, &mut own).expect("a healthy disk");
     let store = StoreControl::new(Store::open(own, disk.clone(), now).expect("a store"));
     (RaftNode::open(options, disk, store.clone(), now).expect("a member"), store)
 }
