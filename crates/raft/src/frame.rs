@@ -244,9 +244,6 @@ fn kind(body: &FrameBody) -> u8 {
 }
 
 pub(crate) fn decode(frame: &[u8]) -> Result<(FrameHeader, FrameBody), FrameError> {
-    if frame.len() > FRAME_LEN_MAX {
-        return Err(FrameError::TooLong(frame.len()));
-    }
     if frame_len(frame)? != frame.len() {
         return Err(FrameError::Malformed("length"));
     }

@@ -266,36 +266,27 @@ impl RaftNode {
         }
         let file = self.store.commit_log_file_size();
         let end = until.min((at / file + 1) * file).min(at + self.options.entry_bytes as u64);
-        {
-            let mut log = self.log.lock();
-            match log.bytes_now(at, (end - at) as usize) {
-                Ok(Some(_)) => {}
-                Ok(None) => {
-                    log.cold.request(at..end, ReadPurpose::Snapshot { to, at, until });
-                    return Ok(());
-                }
-                Err(GroupError::Read(cause)) => {
-                    skua_coverage::info!(%cause, "the piece to copy has just expired");
-                    return Ok(());
-                }
-                Err(cause) => return Err(cause),
+        let purpose = ReadPurpose::Snapshot { to, at, until };
+        let mut log = self.log.lock();
+        let piece = match log.bytes_now(at, (end - at) as usize) {
+            Ok(Some(_)) => log_chunk::next_piece(&self.store, at, until, self.options.entry_bytes),
+            Ok(None) => {
+                log.cold.request(at..end, purpose);
+                return Ok(());
             }
-        }
-        let piece = log_chunk::next_piece(&self.store, at, until, self.options.entry_bytes);
+            Err(cause) => Err(cause),
+        };
         let is_damaged = match &piece {
             Ok(Some(piece)) => !self.store.is_intact(PhysicalOffset(at), &piece.data),
             Err(GroupError::Broken(_)) => true,
             Ok(None) | Err(_) => false,
         };
-        if is_damaged {
+        if is_damaged && !log.cold.repair_was_tried(at) {
             // A damaged piece is repaired from another member before it is sent.
-            let mut log = self.log.lock();
-            if !log.cold.repair_was_tried(at) {
-                log.cold
-                    .request_repair(at..end.max(at + 1), ReadPurpose::Snapshot { to, at, until });
-                return Ok(());
-            }
+            log.cold.request_repair(at..end.max(at + 1), purpose);
+            return Ok(());
         }
+        drop(log);
         let piece = match piece {
             Ok(Some(piece)) => piece,
             Ok(None) => return Ok(()),
