@@ -32,7 +32,7 @@ pub use epochs::{EpochStart, Epochs};
 pub use link_error::LinkError;
 pub use master::{MasterAction, MasterLink, MasterLinkOptions};
 pub use reconnect::ReconnectBackoff;
-pub use refill::SlaveRefillPolicy;
+pub use refill::{may_truncate, refill_bytes};
 pub use replicas::{
     DuplicateBrokerId, Replica, ReplicaAckFuture, ReplicaProgress, ReplicaStatus, Replicas,
     RequiredSlaveAcks,

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use skua_broker::{MasterClient, SlaveLinkStatus};
-use skua_config::{FlushDiskType, SlaveRefill};
+use skua_config::FlushDiskType;
 use skua_ha::{
-    LinkError, LogRange, ReconnectBackoff, SlaveAction, SlaveLink, SlaveLinkOptions,
-    SlaveRefillPolicy,
+    LinkError, LogRange, ReconnectBackoff, SlaveAction, SlaveLink, SlaveLinkOptions, may_truncate,
+    refill_bytes,
 };
 use skua_protocol::blocking::block_in_place;
 use skua_protocol::{Millis, PhysicalOffset};
@@ -150,14 +150,6 @@ impl SlaveReplicator {
         Self { is_master: true, ..Self::new(shared, Arc::default()) }
     }
 
-    fn refill_rule(&self) -> SlaveRefillPolicy {
-        match self.shared.settings.store.slave_refill {
-            SlaveRefill::Never => SlaveRefillPolicy::Never,
-            SlaveRefill::Behind => SlaveRefillPolicy::Behind,
-            SlaveRefill::Diverged => SlaveRefillPolicy::Diverged,
-        }
-    }
-
     /// Truncates the log where it starts to differ from the master's, if the configuration allows
     /// it. Returns the reason if the log must stay as it is.
     async fn cut_back(&mut self, addr: &str, end: &DisconnectReason) -> TruncationPoint {
@@ -167,11 +159,11 @@ impl SlaveReplicator {
         {
             return epoch_truncation::cut(&self.shared, log, *at, *has_followed).await;
         }
-        let rule = self.refill_rule();
+        let rule = self.shared.settings.store.slave_refill;
         let (DisconnectReason::Link(link_error), Some(master)) = (end, self.master) else {
             return TruncationPoint::Refused(None);
         };
-        if !rule.cuts(link_error, Some(master)) {
+        if !may_truncate(rule, link_error, master) {
             return TruncationPoint::Refused(None);
         }
         if let Some((at, why)) = &self.refused_cut
@@ -246,8 +238,8 @@ impl SlaveReplicator {
     fn refill(&self, end: &DisconnectReason) -> Result<bool, String> {
         let runtime = &self.shared.runtime;
         let DisconnectReason::Link(link_error) = end else { return Ok(false) };
-        let rule = self.refill_rule();
-        let Some(bytes) = rule.allows(link_error, self.master) else { return Ok(false) };
+        let rule = self.shared.settings.store.slave_refill;
+        let Some(bytes) = refill_bytes(rule, link_error, self.master) else { return Ok(false) };
         let store = &self.shared.store;
         let space = store.space().map_err(|error| error.to_string())?;
         // The added part is for queues and index files, which are smaller than the log.

@@ -6,10 +6,11 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use java::{JavaMaster, JavaSlave};
+use skua_config::SlaveRefill;
 use skua_ha::{
     AdmissionPolicy, Divergence, DivergenceSearch, LinkError, LogRange, MasterAction, MasterLink,
     MasterLinkOptions, Replica, ReplicaProgress, Replicas, RequiredSlaveAcks, SlaveAction,
-    SlaveLink, SlaveLinkOptions, SlaveRefillPolicy, checksum,
+    SlaveLink, SlaveLinkOptions, checksum, may_truncate, refill_bytes,
 };
 use skua_protocol::record::{MAGIC_END_OF_FILE, NewRecord, PeekedRecord, next, stamp};
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
@@ -172,7 +173,7 @@ pub(crate) struct World {
     refused: Option<LinkError>,
     knock_ms: i64,
     /// The rule for what the slave does by itself after a refusal.
-    refill: SlaveRefillPolicy,
+    refill: SlaveRefill,
     /// The running search for the offset where the logs start to differ.
     parting: Option<DivergenceSearch>,
 }
@@ -196,7 +197,7 @@ impl World {
             connection: None,
             refused: None,
             knock_ms: 300,
-            refill: SlaveRefillPolicy::Never,
+            refill: SlaveRefill::Never,
             parting: None,
         };
         for _ in 0..random.below(30) {
@@ -206,9 +207,9 @@ impl World {
             world.master.expire();
         }
         world.refill = match random.below(3) {
-            0 => SlaveRefillPolicy::Never,
-            1 => SlaveRefillPolicy::Behind,
-            _ => SlaveRefillPolicy::Diverged,
+            0 => SlaveRefill::Never,
+            1 => SlaveRefill::Behind,
+            _ => SlaveRefill::Diverged,
         };
         world
     }
@@ -368,7 +369,7 @@ impl World {
                         SlaveAction::Close(error) => {
                             let master = link.master_log();
                             if !self.looks_for_parting(&error, master) {
-                                match self.refill.allows(&error, master) {
+                                match refill_bytes(self.refill, &error, master) {
                                     Some(bytes) => self.replace_slave_log(&error, bytes),
                                     None => self.note(error),
                                 }
@@ -436,7 +437,7 @@ impl World {
             // The offset that was tried has expired at the master.
             return true;
         }
-        let (true, Some(master)) = (self.refill.cuts(error, master), master) else {
+        let Some(master) = master.filter(|log| may_truncate(self.refill, error, *log)) else {
             return false;
         };
         self.parting = match self.parting.take() {
@@ -469,7 +470,7 @@ impl World {
         let behind = matches!(error, LinkError::TooFarBehind { .. });
         assert!(behind || self.diverges, "nothing is given up that the master has: {error}");
         assert!(!behind || self.slave.end() < self.master.min, "{error}");
-        assert!(behind || self.refill == SlaveRefillPolicy::Diverged, "{error}");
+        assert!(behind || self.refill == SlaveRefill::Diverged, "{error}");
         self.slave = Log::default();
         self.flushed = 0;
         self.refused = None;
@@ -551,9 +552,9 @@ impl World {
             && (self.slave.end() > self.master.end() || behind || little || nothing)
             || self.kind.java_slave;
         let by_itself = match self.refill {
-            SlaveRefillPolicy::Never => false,
-            SlaveRefillPolicy::Behind => behind || self.slave.parts_from(&self.master).is_some(),
-            SlaveRefillPolicy::Diverged => true,
+            SlaveRefill::Never => false,
+            SlaveRefill::Behind => behind || self.slave.parts_from(&self.master).is_some(),
+            SlaveRefill::Diverged => true,
         };
         if by_itself && !self.kind.java_master && !self.kind.java_slave {
             let is_empty = self.master.bytes.is_empty();
