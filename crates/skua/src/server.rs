@@ -2,10 +2,12 @@
 
 mod warnings;
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context;
+use skua_admin::client::split_addresses;
 use skua_config::{ConfigWarning, Environment, Properties, ServerRole, Settings};
 use skua_node::{RepairPeers, RestartRequired, group_options, host_and_port};
 use skua_protocol::PhysicalOffset;
@@ -20,7 +22,7 @@ use crate::cli::{
     ProxyArgs, RaftRestoreArgs, ServerArgs, StandaloneArgs,
 };
 use crate::environment::{self, AdvertisedAddress};
-use crate::http::{self, HealthRegistry, HttpServer};
+use crate::http::{self, HealthRegistry};
 use crate::logging::LogArgs;
 use crate::memory::MemoryLimits;
 use crate::playground::{self, PlaygroundArgs};
@@ -41,19 +43,15 @@ const TASKS_PER_IO_POLL: u32 = 4;
 
 pub(crate) fn namesrv(args: NameServerCommandArgs) -> anyhow::Result<()> {
     let (env, _) = surroundings(None, &args.common.log)?;
-    let config = args.common.config.clone();
     let settings = load(ServerRole::NameServer, args.common.config.as_deref(), &[], &env)?;
     check_options(&args.common, &settings)?;
     if args.common.print_all {
-        skua_admin::say(&settings.listing(false).to_string());
+        skua_admin::say(&settings.listing(false));
         return Ok(());
     }
     MemoryLimits::start(&settings.server);
     run(async {
-        let signals = ShutdownSignals::listen()?;
-        signals::on_hangup(config.clone())?;
-        let health = Arc::<HealthRegistry>::default();
-        let http = HttpServer::start(&settings, health.clone())?;
+        let (signals, health, _) = start_process(&settings, args.common.config.clone())?;
         let tls = TlsContext::of(&settings)?;
         warn_of_openness(&settings, "namesrv.conf");
         let role = NameServerRole::start(settings.clone(), &tls)?;
@@ -70,7 +68,6 @@ pub(crate) fn namesrv(args: NameServerCommandArgs) -> anyhow::Result<()> {
         if let Some(controller) = controller {
             controller.stop().await?;
         }
-        stop_http(http);
         Ok(())
     })
 }
@@ -85,17 +82,12 @@ pub(crate) fn controller(args: ServerArgs) -> anyhow::Result<()> {
     }
     MemoryLimits::start(&settings.server);
     run(async {
-        let signals = ShutdownSignals::listen()?;
-        signals::on_hangup(args.config.clone())?;
-        let health = Arc::<HealthRegistry>::default();
-        let http = HttpServer::start(&settings, health.clone())?;
+        let (signals, health, _) = start_process(&settings, args.config.clone())?;
         warn_of_readers(&settings, args.config.as_deref());
         let role = start_controller(settings, &health).await?;
         health.all_started();
         until_signal(signals).await;
-        let stopped = role.stop().await;
-        stop_http(http);
-        stopped
+        role.stop().await
     })
 }
 
@@ -138,11 +130,11 @@ pub(crate) fn broker(args: BrokerArgs) -> anyhow::Result<()> {
         check_usual_broker_file(config.as_deref(), &settings)?;
     }
     if print_all {
-        skua_admin::say(&settings.listing(false).to_string());
+        skua_admin::say(&settings.listing(false));
         return Ok(());
     }
     if args.print_important {
-        skua_admin::say(&settings.listing(true).to_string());
+        skua_admin::say(&settings.listing(true));
         return Ok(());
     }
     serve_broker(settings, config, &advertised)
@@ -156,8 +148,7 @@ fn serve_broker(
     access::check(&settings).with_context(|| settings.source.clone())?;
     MemoryLimits::start(&settings.server);
     run(async {
-        let mut signals = ShutdownSignals::listen()?;
-        signals::on_hangup(config.clone())?;
+        let (mut signals, health, _) = start_process(&settings, config.clone())?;
         let namesrv = settings.broker.namesrv_addr.clone();
         let name = settings.broker.broker_name.clone();
         let given = &settings.broker;
@@ -165,8 +156,6 @@ fn serve_broker(
         let clients_why = why("brokerIP1", &given.broker_ip1);
         let slaves_why = why("brokerIP2", &given.broker_ip2);
         let for_slaves = host_and_port(&given.broker_ip2, settings.store.ha_listen_port);
-        let health = Arc::<HealthRegistry>::default();
-        let http = HttpServer::start(&settings, health.clone())?;
         let tls = TlsContext::of(&settings)?;
         warn_of_openness(&settings, "broker.conf");
         warn_of_readers(&settings, config.as_deref());
@@ -192,9 +181,7 @@ fn serve_broker(
             "address given to clients"
         );
         let again = until_signal_or(signals, role.wants_restart()).await;
-        let stopped = role.stop().await;
-        stop_http(http);
-        stopped.map(|()| again)
+        role.stop().await.map(|()| again)
     })
     .or_else(wants_restart)
     .and_then(start_again_if)
@@ -216,7 +203,7 @@ pub(crate) fn proxy(args: ProxyArgs) -> anyhow::Result<()> {
     let config = args.config.or_else(|| in_conf("rmq-proxy.json"));
     let settings = load(ServerRole::Proxy, config.as_deref(), &given, &env)?;
     if args.print_all {
-        skua_admin::say(&settings.listing(false).to_string());
+        skua_admin::say(&settings.listing(false));
         return Ok(());
     }
     if settings.proxy.proxy_mode.eq_ignore_ascii_case("LOCAL") {
@@ -248,10 +235,7 @@ pub(crate) fn proxy(args: ProxyArgs) -> anyhow::Result<()> {
     );
     MemoryLimits::start(&settings.server);
     run(async {
-        let signals = ShutdownSignals::listen()?;
-        signals::on_hangup(None)?;
-        let health = Arc::<HealthRegistry>::default();
-        let http = HttpServer::start(&settings, health.clone())?;
+        let (signals, health, _) = start_process(&settings, None)?;
         warn_of_readers(&settings, config.as_deref());
         let role = ProxyRole::start(&settings, &TlsContext::of(&settings)?).await?;
         health.watch(role.watched());
@@ -263,7 +247,6 @@ pub(crate) fn proxy(args: ProxyArgs) -> anyhow::Result<()> {
         );
         until_signal(signals).await;
         role.stop().await;
-        stop_http(http);
         Ok(())
     })
 }
@@ -335,10 +318,7 @@ pub(crate) fn standalone(args: StandaloneArgs) -> anyhow::Result<()> {
     access::check(&settings).with_context(|| settings.source.clone())?;
     MemoryLimits::start(&settings.server);
     run(async {
-        let mut signals = ShutdownSignals::listen()?;
-        signals::on_hangup(args.config.clone())?;
-        let health = Arc::<HealthRegistry>::default();
-        let http = HttpServer::start(&settings, health.clone())?;
+        let (mut signals, health, http) = start_process(&settings, args.config.clone())?;
         // Both servers use the same TLS settings, because the name server of a standalone server
         // has no file.
         let tls = TlsContext::of(&settings)?;
@@ -374,14 +354,14 @@ pub(crate) fn standalone(args: StandaloneArgs) -> anyhow::Result<()> {
             Some(at) => tell!("  gRPC clients   {at}, plain text and TLS"),
             None => tell!("  gRPC clients   none can connect: the log says why"),
         }
-        if let Some(http) = &http {
-            tell!("  health         http://{}/health, /ready and /metrics", http.addr());
+        if let Some(at) = http {
+            tell!("  health         http://{at}/health, /ready and /metrics");
         }
         if let Some(listen) = console {
             let at = http::console::start(
                 listen,
                 args.console_names,
-                addresses(&addr),
+                split_addresses(&addr),
                 tool_options()?,
                 &health,
             )
@@ -394,14 +374,13 @@ pub(crate) fn standalone(args: StandaloneArgs) -> anyhow::Result<()> {
         // Stop the broker first, so that it can unregister at the name server.
         let stopped = broker.stop().await;
         name_server.stop().await;
-        stop_http(http);
         stopped.map(|()| again)
     })
     .or_else(wants_restart)
     .and_then(start_again_if)
 }
 
-fn default_console() -> anyhow::Result<std::net::SocketAddr> {
+fn default_console() -> anyhow::Result<SocketAddr> {
     let text =
         std::env::var(CONSOLE_LISTEN_ENV_VAR).unwrap_or_else(|_| CONSOLE_LISTEN_ADDR.to_owned());
     text.parse().with_context(|| format!("{CONSOLE_LISTEN_ENV_VAR}={text}: accepted is IP:PORT"))
@@ -424,11 +403,6 @@ pub(crate) fn console(args: ConsoleArgs) -> anyhow::Result<()> {
         until_signal(signals).await;
         Ok(())
     })
-}
-
-fn addresses(list: &str) -> Vec<String> {
-    let addrs = list.split(';').map(str::trim).filter(|addr| !addr.is_empty());
-    addrs.map(str::to_owned).collect()
 }
 
 /// The options of a store for a tool.
@@ -487,12 +461,6 @@ pub(crate) fn restore_group(args: &RaftRestoreArgs) -> anyhow::Result<()> {
         tell!("before this, it had not found out yet whether it lost messages in a power cut");
     }
     Ok(())
-}
-
-fn stop_http(http: Option<HttpServer>) {
-    if let Some(http) = http {
-        http.stop();
-    }
 }
 
 pub(crate) fn playground(args: PlaygroundArgs) -> anyhow::Result<()> {
@@ -577,10 +545,21 @@ fn load(
     Ok(settings)
 }
 
-async fn until_signal(mut signals: ShutdownSignals) {
-    let name = signals.next().await;
-    tracing::info!(signal = name, "stopping");
-    signals.exit_on_next();
+/// Starts what each server has beside its roles: the signals and the HTTP port. Returns the address of
+/// that port, if it is open. SIGHUP reads `logLevel` from `config_file`.
+fn start_process(
+    settings: &Settings,
+    config_file: Option<PathBuf>,
+) -> anyhow::Result<(ShutdownSignals, Arc<HealthRegistry>, Option<SocketAddr>)> {
+    let signals = ShutdownSignals::listen()?;
+    signals::on_hangup(config_file)?;
+    let health = Arc::<HealthRegistry>::default();
+    let http = http::start(settings, health.clone())?;
+    Ok((signals, health, http))
+}
+
+async fn until_signal(signals: ShutdownSignals) {
+    until_signal_or(signals, std::future::pending()).await;
 }
 
 /// Returns true if the role wants to restart before a signal comes.

@@ -31,7 +31,7 @@ use skua_remoting::{BindOptions, Listener, descriptors};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
-use tokio::task::{AbortHandle, JoinHandle};
+use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
 pub(crate) use exposition::Distribution;
@@ -125,41 +125,26 @@ impl HealthRegistry {
     }
 }
 
-/// The port's listener.
-pub(crate) struct HttpServer {
-    addr: SocketAddr,
-    accepting: JoinHandle<()>,
-}
-
-impl HttpServer {
-    /// Starts the port; `None` if the configuration has none. If the port is in use, this is an
-    /// error only if the port is configured, because several brokers may run on one machine.
-    pub(crate) fn start(
-        settings: &Settings,
-        health: Arc<HealthRegistry>,
-    ) -> anyhow::Result<Option<Self>> {
-        let Some((host, port, given)) = address(settings)? else { return Ok(None) };
-        let key =
-            if settings.server.http_port == 0 { "metricsPromExporterPort" } else { "httpPort" };
-        let listener = match Listener::bind(&host, port, &BindOptions::default()) {
-            Ok(listener) => listener.into_socket(),
-            Err(cause) if given => return Err(cause).context(key),
-            Err(cause) => {
-                tracing::warn!(cause = %cause.source, "/health and /metrics are not available, because {host}:{port} is in use. Set httpPort to another port");
-                return Ok(None);
-            }
-        };
-        let addr = listener.local_addr()?;
-        Ok(Some(Self { addr, accepting: tokio::spawn(accept(listener, routes(health))) }))
-    }
-
-    pub(crate) fn addr(&self) -> SocketAddr {
-        self.addr
-    }
-
-    pub(crate) fn stop(self) {
-        self.accepting.abort();
-    }
+/// Serves the port until the process ends, and returns its address; `None` if the configuration has no
+/// port. If the port is in use, this is an error only if the port is configured, because several brokers
+/// may run on one machine.
+pub(crate) fn start(
+    settings: &Settings,
+    health: Arc<HealthRegistry>,
+) -> anyhow::Result<Option<SocketAddr>> {
+    let Some((host, port, given)) = address(settings)? else { return Ok(None) };
+    let key = if settings.server.http_port == 0 { "metricsPromExporterPort" } else { "httpPort" };
+    let listener = match Listener::bind(&host, port, &BindOptions::default()) {
+        Ok(listener) => listener.into_socket(),
+        Err(cause) if given => return Err(cause).context(key),
+        Err(cause) => {
+            tracing::warn!(cause = %cause.source, "/health and /metrics are not available, because {host}:{port} is in use. Set httpPort to another port");
+            return Ok(None);
+        }
+    };
+    let addr = listener.local_addr()?;
+    tokio::spawn(accept(listener, routes(health)));
+    Ok(Some(addr))
 }
 
 /// The host, the port, and whether the configuration has the port.
