@@ -16,7 +16,6 @@ use skua_remoting::tls::{
     TlsMode,
 };
 use skua_remoting::{ClientOptions, RpcHook};
-use tokio::task::JoinHandle;
 
 use crate::{clock, context};
 
@@ -99,8 +98,8 @@ impl TlsContext {
         }
     }
 
-    /// Reads renewed certificates until the task ends.
-    pub(crate) fn follow(&self) -> JoinHandle<()> {
+    /// Reads renewed certificates until the process ends.
+    pub(crate) fn follow(&self) {
         let tls = self.clone();
         tokio::spawn(async move {
             loop {
@@ -110,7 +109,7 @@ impl TlsContext {
                     tell("client", client.refresh());
                 }
             }
-        })
+        });
     }
 }
 

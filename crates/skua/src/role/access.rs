@@ -9,7 +9,6 @@ use skua_acl::plain::{PlainAcl, file::FILE_LEN_MAX};
 use skua_acl::{AclTable, Authorizer};
 use skua_broker::{Broker, broker_account_is_admin, configured_users};
 use skua_config::Settings;
-use tokio::task::JoinHandle;
 
 /// How often the files are checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -52,7 +51,7 @@ pub(crate) fn check(settings: &Settings) -> anyhow::Result<()> {
 pub(crate) fn start_authorizer(
     settings: &Settings,
     broker: &Broker,
-) -> anyhow::Result<(Arc<Authorizer>, Option<JoinHandle<()>>)> {
+) -> anyhow::Result<Arc<Authorizer>> {
     let auth = &settings.auth;
     let authorizer = broker.authorizer().clone();
     let is_enabled = settings.broker.acl_enable || auth.authentication_enabled;
@@ -78,14 +77,14 @@ pub(crate) fn start_authorizer(
         bail!(NO_USER_TEXT);
     }
     if !settings.broker.acl_enable {
-        return Ok((authorizer, None));
+        return Ok(authorizer);
     }
     let files = PlainAclFiles::of(settings, "aclEnable")?;
     let (rules, seen) = files.read()?;
     tell(&rules);
     authorizer.set_plain(rules);
-    let task = tokio::spawn(follow(files, seen, authorizer.clone()));
-    Ok((authorizer, Some(task)))
+    tokio::spawn(follow(files, seen, authorizer.clone()));
+    Ok(authorizer)
 }
 
 fn tell(rules: &PlainAcl) {

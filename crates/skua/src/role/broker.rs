@@ -9,7 +9,6 @@ use skua_node::{BrokerNode, NodeOptions, ServingContext};
 use skua_proxy::GrpcServer;
 use skua_remoting::tls::ServerTls;
 use skua_remoting::{Server, ServerOptions};
-use tokio::task::JoinHandle;
 
 use super::access::start_authorizer;
 use super::address::BrokerAddress;
@@ -24,16 +23,10 @@ use crate::security::TlsContext;
 
 pub(crate) struct BrokerRole {
     node: BrokerNode,
-    ports: BrokerListeners,
-    address: String,
-    tls: Arc<ServerTls>,
-}
-
-struct BrokerListeners {
     servers: Vec<Server>,
     grpc: Option<GrpcServer>,
-    /// The tasks that read changed files of access control and TLS.
-    following: Vec<JoinHandle<()>>,
+    address: String,
+    tls: Arc<ServerTls>,
 }
 
 impl BrokerRole {
@@ -58,8 +51,8 @@ impl BrokerRole {
         let runtime = runtime::of_server(tls, config_file);
         let open_ports = async |serving: ServingContext<'_>| {
             let ServingContext { settings, broker, java_slaves, leader_check } = serving;
-            let (authorizer, following) = start_authorizer(settings, broker)?;
-            let following = following.into_iter().chain([tls.follow()]).collect();
+            let authorizer = start_authorizer(settings, broker)?;
+            tls.follow();
             let pushes = options.pushes.clone();
             let transport = grpc_transport(&settings.server, tls);
             let grpc = GrpcServer::of_broker(
@@ -81,11 +74,11 @@ impl BrokerRole {
                     guarded(Arc::new(VipChannelService(broker.clone())), broker, java_slaves);
                 servers.push(Server::start(fast, service, options)?);
             }
-            Ok(BrokerListeners { servers, grpc, following })
+            Ok((servers, grpc))
         };
         let options = NodeOptions { settings, store_host: given.host, address: given.text.clone() };
-        let (node, ports) = BrokerNode::start(&runtime, options, open_ports).await?;
-        Ok(Self { node, ports, address: given.text, tls: tls.server.clone() })
+        let (node, (servers, grpc)) = BrokerNode::start(&runtime, options, open_ports).await?;
+        Ok(Self { node, servers, grpc, address: given.text, tls: tls.server.clone() })
     }
 
     /// The health and the metrics of this broker, for the HTTP port.
@@ -93,7 +86,7 @@ impl BrokerRole {
         let broker = self.node.broker();
         let names = &broker.current_settings().broker;
         let (cluster, name) = (&names.broker_cluster_name, &names.broker_name);
-        let of_servers = self.ports.servers.iter().map(|server| server.metrics().clone());
+        let of_servers = self.servers.iter().map(|server| server.metrics().clone());
         Arc::new(BrokerMetricsSource {
             broker: broker.clone(),
             store: self.node.store().shared(),
@@ -106,7 +99,7 @@ impl BrokerRole {
             readiness: self.node.readiness(),
             authorizer: broker.authorizer().clone(),
             group: self.node.group(),
-            grpc: self.ports.grpc.as_ref().map(|grpc| {
+            grpc: self.grpc.as_ref().map(|grpc| {
                 let (cluster, name) = (cluster.clone(), name.clone());
                 GrpcMetricsSource { metrics: grpc.metrics(), cluster, name, mode: "local" }
             }),
@@ -120,13 +113,13 @@ impl BrokerRole {
 
     /// The addresses on which the broker listens, for people.
     pub(crate) fn listens_on(&self) -> String {
-        let addrs = self.ports.servers.iter().map(|server| server.local_addr().to_string());
+        let addrs = self.servers.iter().map(|server| server.local_addr().to_string());
         addrs.collect::<Vec<_>>().join(" and ")
     }
 
     /// The address for clients of the gRPC protocol.
     pub(crate) fn grpc_addr(&self) -> Option<SocketAddr> {
-        self.ports.grpc.as_ref().map(GrpcServer::addr)
+        self.grpc.as_ref().map(GrpcServer::addr)
     }
 
     /// See [`BrokerNode::wants_restart`].
@@ -136,15 +129,14 @@ impl BrokerRole {
 
     /// Answers the running requests, and stops the node.
     pub(crate) async fn stop(self) -> anyhow::Result<()> {
-        let BrokerListeners { servers, grpc, following } = self.ports;
+        let Self { node, servers, grpc, .. } = self;
         let close_ports = async {
-            following.iter().for_each(JoinHandle::abort);
             // These ports come first, because they pass gRPC connections on.
             stop_servers(servers).await;
             if let Some(grpc) = grpc {
                 grpc.stop().await;
             }
         };
-        self.node.stop(close_ports).await
+        node.stop(close_ports).await
     }
 }

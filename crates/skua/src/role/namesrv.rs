@@ -31,14 +31,12 @@ pub(crate) struct NameServer {
     ready_at: Instant,
     tls: Arc<ServerTls>,
     due: JoinHandle<()>,
-    /// The task that reads renewed certificates.
-    following: JoinHandle<()>,
 }
 
 impl NameServer {
     pub(crate) fn start(settings: Settings, tls: &TlsContext) -> anyhow::Result<Self> {
         let (bind, options) = server_options(&settings.server, tls);
-        let following = tls.follow();
+        tls.follow();
         let (host, keys) = (&settings.server.bind_address, &settings.namesrv);
         let mut listeners = vec![listen("listenPort", host, settings.server.listen_port, &bind)?];
         if keys.external_listen_port != 0 {
@@ -79,7 +77,7 @@ impl NameServer {
                 tokio::time::sleep(next.min(SLEEP_MAX)).await;
             }
         });
-        Ok(Self { namesrv: watched, servers, ready_at, tls: tls.server.clone(), due, following })
+        Ok(Self { namesrv: watched, servers, ready_at, tls: tls.server.clone(), due })
     }
 
     pub(crate) fn local_addr(&self) -> SocketAddr {
@@ -99,7 +97,6 @@ impl NameServer {
 
     pub(crate) async fn stop(self) {
         self.due.abort();
-        self.following.abort();
         stop_servers(self.servers).await;
     }
 }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use skua_config::Settings;
 use skua_proxy::{ProxyNode, Readiness};
 use skua_remoting::tls::ServerTls;
-use tokio::task::JoinHandle;
 
 use super::grpc_metrics::GrpcMetricsSource;
 use super::metrics::of_certificate;
@@ -18,8 +17,6 @@ use crate::security::TlsContext;
 pub(crate) struct Proxy {
     proxy: skua_proxy::Proxy,
     watched: Arc<ProxyMetricsSource>,
-    /// The task that reads renewed certificates.
-    following: JoinHandle<()>,
 }
 
 impl Proxy {
@@ -42,7 +39,8 @@ impl Proxy {
             port,
             tls: tls.server.clone(),
         });
-        Ok(Self { proxy, watched, following: tls.follow() })
+        tls.follow();
+        Ok(Self { proxy, watched })
     }
 
     pub(crate) fn addr(&self) -> SocketAddr {
@@ -55,7 +53,6 @@ impl Proxy {
     }
 
     pub(crate) async fn stop(self) {
-        self.following.abort();
         self.proxy.stop().await;
     }
 }

@@ -16,7 +16,6 @@ use skua_node::{ControllerNode, controller_options};
 use skua_remoting::tls::ServerTls;
 use skua_remoting::{Client, HandoffConnection, ProtocolHandoff, Server};
 use tokio::io::AsyncReadExt;
-use tokio::task::JoinHandle;
 
 use super::namesrv_guard::{Accounts, guarded};
 use super::{listen, server_options, stop_servers};
@@ -35,8 +34,6 @@ pub(crate) struct ControllerRole {
     node: ControllerNode,
     server: Server,
     tls: Arc<ServerTls>,
-    /// The task that reads renewed certificates.
-    following: JoinHandle<()>,
 }
 
 impl ControllerRole {
@@ -67,7 +64,8 @@ impl ControllerRole {
         options.limits.requests_in_flight_max = IN_FLIGHT_MAX;
         options.other_protocol = Some(members(node.acceptor()));
         let server = Server::start(listener, ThrottledService::new(guarded), options)?;
-        Ok(Self { node, server, tls: tls.server.clone(), following: tls.follow() })
+        tls.follow();
+        Ok(Self { node, server, tls: tls.server.clone() })
     }
 
     pub(crate) fn local_addr(&self) -> SocketAddr {
@@ -85,7 +83,6 @@ impl ControllerRole {
     }
 
     pub(crate) async fn stop(self) -> anyhow::Result<()> {
-        self.following.abort();
         self.node.stop(stop_servers(vec![self.server])).await
     }
 }
