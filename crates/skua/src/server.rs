@@ -31,7 +31,6 @@ use crate::role::address::wait_for_own_name;
 use crate::role::broker::BrokerRole;
 use crate::role::controller::ControllerRole;
 use crate::role::namesrv::NameServer as NameServerRole;
-use crate::role::proxy::Proxy as ProxyRole;
 use crate::security::{TlsContext, tool_options};
 use crate::signals::{ShutdownSignals, start_again_if};
 use crate::{files, java_options, logging, panics, runtime, signals};
@@ -54,8 +53,7 @@ pub(crate) fn namesrv(args: NameServerCommandArgs) -> anyhow::Result<()> {
         let (signals, health, _) = start_process(&settings, args.common.config.clone())?;
         let tls = TlsContext::of(&settings)?;
         warn_of_openness(&settings, "namesrv.conf");
-        let role = NameServerRole::start(settings.clone(), &tls)?;
-        health.watch(role.watched());
+        let role = NameServerRole::start(settings.clone(), &tls, &health)?;
         let controller = if settings.has_controller() {
             Some(start_controller(settings, &health).await?)
         } else {
@@ -97,8 +95,7 @@ async fn start_controller(
 ) -> anyhow::Result<ControllerRole> {
     settings.become_controller();
     warn_of_openness(&settings, "the controller's file");
-    let role = ControllerRole::start(settings).await?;
-    health.watch(role.watched());
+    let role = ControllerRole::start(settings, health).await?;
     tell!("The Controller Server boot success. serializeType=JSON, address {}", role.local_addr());
     Ok(role)
 }
@@ -164,8 +161,7 @@ fn serve_broker(
             _ = signals.next() => return Ok(false),
         }
         tracing::info!(folder = settings.store.store_path_root_dir, "opening the store");
-        let role = BrokerRole::start(settings, config, &tls).await?;
-        health.watch(role.watched());
+        let role = BrokerRole::start(settings, config, &tls, &health).await?;
         health.all_started();
         let mut line =
             format!("The broker[{name}, {}] boot success. serializeType=JSON", role.address());
@@ -237,13 +233,13 @@ pub(crate) fn proxy(args: ProxyArgs) -> anyhow::Result<()> {
     run(async {
         let (signals, health, _) = start_process(&settings, None)?;
         warn_of_readers(&settings, config.as_deref());
-        let role = ProxyRole::start(&settings, &TlsContext::of(&settings)?).await?;
-        health.watch(role.watched());
+        let role =
+            crate::role::proxy::start(&settings, &TlsContext::of(&settings)?, &health).await?;
         health.all_started();
         let (cluster, name_servers) = (&settings.proxy.cluster_name, &settings.proxy.namesrv_addr);
         tell!(
             "rocketmq-proxy startup successfully: {} for cluster {cluster} of {name_servers}",
-            role.addr()
+            role.port().addr()
         );
         until_signal(signals).await;
         role.stop().await;
@@ -324,8 +320,8 @@ pub(crate) fn standalone(args: StandaloneArgs) -> anyhow::Result<()> {
         let tls = TlsContext::of(&settings)?;
         std::fs::create_dir_all(&data)
             .with_context(|| format!("cannot make the folder {}", args.data.display()))?;
-        let name_server =
-            NameServerRole::start(name_server, &tls).context("the name server (--namesrv-port)")?;
+        let name_server = NameServerRole::start(name_server, &tls, &health)
+            .context("the name server (--namesrv-port)")?;
         let reason = reason(&settings, "brokerIP1", &settings.broker.broker_ip1, &advertised);
         warn_of_openness(&settings, "a broker.conf for -c");
         warn_of_readers(&settings, args.config.as_deref());
@@ -334,14 +330,12 @@ pub(crate) fn standalone(args: StandaloneArgs) -> anyhow::Result<()> {
             _ = signals.next() => return Ok(false),
         }
         let name = settings.broker.broker_name.clone();
-        let broker = BrokerRole::start(settings, args.config, &tls).await?;
+        let broker = BrokerRole::start(settings, args.config, &tls, &health).await?;
         if name != saved_name
             && let Err(cause) = std::fs::write(&name_file, name + "\n")
         {
             tracing::warn!(%cause, file = %name_file.display(), "the broker's name is not saved");
         }
-        health.watch(name_server.watched());
-        health.watch(broker.watched());
         health.all_started();
         tell!("Skua {}: name server and broker are running.", env!("CARGO_PKG_VERSION"));
         if cfg!(debug_assertions) {

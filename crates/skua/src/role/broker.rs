@@ -7,7 +7,6 @@ use std::sync::Arc;
 use skua_config::Settings;
 use skua_node::{BrokerNode, NodeOptions, ServingContext};
 use skua_proxy::GrpcServer;
-use skua_remoting::tls::ServerTls;
 use skua_remoting::{Server, ServerOptions};
 
 use super::access::start_authorizer;
@@ -17,7 +16,7 @@ use super::fast_port::VipChannelService;
 use super::grpc_metrics::GrpcMetricsSource;
 use super::metrics::BrokerMetricsSource;
 use super::{grpc_transport, listen, server_options, stop_servers};
-use crate::http::MetricsSource;
+use crate::http::HealthRegistry;
 use crate::runtime;
 use crate::security::TlsContext;
 
@@ -26,7 +25,6 @@ pub(crate) struct BrokerRole {
     servers: Vec<Server>,
     grpc: Option<GrpcServer>,
     address: String,
-    tls: Arc<ServerTls>,
 }
 
 impl BrokerRole {
@@ -35,6 +33,7 @@ impl BrokerRole {
         settings: Settings,
         config_file: Option<PathBuf>,
         tls: &TlsContext,
+        health: &HealthRegistry,
     ) -> anyhow::Result<Self> {
         let port = settings.server.listen_port;
         let (bind, options) = server_options(&settings.server, tls);
@@ -78,32 +77,27 @@ impl BrokerRole {
         };
         let options = NodeOptions { settings, store_host: given.host, address: given.text.clone() };
         let (node, (servers, grpc)) = BrokerNode::start(&runtime, options, open_ports).await?;
-        Ok(Self { node, servers, grpc, address: given.text, tls: tls.server.clone() })
-    }
-
-    /// The health and the metrics of this broker, for the HTTP port.
-    pub(crate) fn watched(&self) -> Arc<dyn MetricsSource> {
-        let broker = self.node.broker();
+        let broker = node.broker();
         let names = &broker.current_settings().broker;
         let (cluster, name) = (&names.broker_cluster_name, &names.broker_name);
-        let of_servers = self.servers.iter().map(|server| server.metrics().clone());
-        Arc::new(BrokerMetricsSource {
+        let of_servers = servers.iter().map(|server| server.metrics().clone());
+        health.watch(Arc::new(BrokerMetricsSource {
             broker: broker.clone(),
-            store: self.node.store().shared(),
+            store: node.store().shared(),
             cluster: cluster.clone(),
             name: name.clone(),
-            address: self.address.clone(),
-            tls: self.tls.clone(),
+            address: given.text.clone(),
+            tls: tls.server.clone(),
             ports: ["broker", "fast"].into_iter().zip(of_servers).collect(),
-            reached: self.node.registered_at(),
-            readiness: self.node.readiness(),
-            authorizer: broker.authorizer().clone(),
-            group: self.node.group(),
-            grpc: self.grpc.as_ref().map(|grpc| {
+            reached: node.registered_at(),
+            readiness: node.readiness(),
+            group: node.group(),
+            grpc: grpc.as_ref().map(|grpc| {
                 let (cluster, name) = (cluster.clone(), name.clone());
                 GrpcMetricsSource { metrics: grpc.metrics(), cluster, name, mode: "local" }
             }),
-        })
+        }));
+        Ok(Self { node, servers, grpc, address: given.text })
     }
 
     /// The address for clients.

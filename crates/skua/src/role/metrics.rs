@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
 
-use skua_acl::Authorizer;
 use skua_broker::{
     Broker, BrokerMetrics, ConsumerLag, HoldReason, MessagesIn, MessagesOut, TopicMetric,
 };
@@ -43,7 +42,6 @@ pub(crate) struct BrokerMetricsSource {
     pub ports: MetricsByPort,
     pub reached: Arc<RegistrationStatus>,
     pub readiness: Readiness,
-    pub authorizer: Arc<Authorizer>,
     /// The group that elects its master, if there is one.
     pub group: Option<Arc<RaftAdmin>>,
     /// The port for gRPC clients, if it is open.
@@ -83,7 +81,7 @@ impl MetricsSource for BrokerMetricsSource {
         }
         families.extend(of_ports(&self.ports));
         let (registered, known) = self.reached.counts();
-        let denials = &self.authorizer.denials;
+        let denials = &self.broker.authorizer().denials;
         families.push(
             MetricFamily::of(metric::DENIED_REQUESTS)
                 .with([("check", "authentication")], denials.authentication.load(Relaxed))

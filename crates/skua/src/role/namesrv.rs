@@ -8,7 +8,6 @@ use anyhow::Context;
 use skua_config::Settings;
 use skua_namesrv::{BrokerNotifier, Namesrv, NamesrvOptions};
 use skua_protocol::{Command, RequestCode, request_code};
-use skua_remoting::tls::ServerTls;
 use skua_remoting::{Client, ClientOptions, Server};
 use tokio::task::JoinHandle;
 
@@ -17,7 +16,7 @@ use super::namesrv_guard::{Accounts, guarded};
 use super::{listen, server_options, stop_servers};
 use crate::clock;
 use crate::files::DiskFileStorage;
-use crate::http::MetricsSource;
+use crate::http::HealthRegistry;
 use crate::memory::MemoryLimits;
 use crate::security::TlsContext;
 
@@ -25,16 +24,17 @@ use crate::security::TlsContext;
 const SLEEP_MAX: Duration = Duration::from_secs(1);
 
 pub(crate) struct NameServer {
-    namesrv: Arc<Namesrv>,
     /// The server at `listenPort`, and the one at `externalListenPort`.
     servers: Vec<Server>,
-    ready_at: Instant,
-    tls: Arc<ServerTls>,
     due: JoinHandle<()>,
 }
 
 impl NameServer {
-    pub(crate) fn start(settings: Settings, tls: &TlsContext) -> anyhow::Result<Self> {
+    pub(crate) fn start(
+        settings: Settings,
+        tls: &TlsContext,
+        health: &HealthRegistry,
+    ) -> anyhow::Result<Self> {
         let (bind, options) = server_options(&settings.server, tls);
         tls.follow();
         let (host, keys) = (&settings.server.bind_address, &settings.namesrv);
@@ -59,9 +59,16 @@ impl NameServer {
         // Both ports have the same guard, because it learns the brokers' account from registrations.
         let servers =
             listeners.into_iter().map(|it| Server::start(it, service.clone(), options.clone()));
-        let servers =
+        let servers: Vec<_> =
             servers.collect::<Result<_, _>>().context("cannot start the name server's listener")?;
-        let (watched, server_tls) = (namesrv.clone(), tls.server.clone());
+        let of_servers = servers.iter().map(|server| server.metrics().clone());
+        health.watch(Arc::new(NamesrvMetricsSource {
+            ready_at,
+            namesrv: namesrv.clone(),
+            tls: tls.server.clone(),
+            ports: ["namesrv", "external"].into_iter().zip(of_servers).collect(),
+        }));
+        let server_tls = tls.server.clone();
         let due = tokio::spawn(async move {
             let mut levels = namesrv.settings().server.log_level.clone();
             loop {
@@ -77,22 +84,11 @@ impl NameServer {
                 tokio::time::sleep(next.min(SLEEP_MAX)).await;
             }
         });
-        Ok(Self { namesrv: watched, servers, ready_at, tls: tls.server.clone(), due })
+        Ok(Self { servers, due })
     }
 
     pub(crate) fn local_addr(&self) -> SocketAddr {
         self.servers[0].local_addr()
-    }
-
-    /// The health and the metrics of this name server, for the HTTP port.
-    pub(crate) fn watched(&self) -> Arc<dyn MetricsSource> {
-        let of_servers = self.servers.iter().map(|server| server.metrics().clone());
-        Arc::new(NamesrvMetricsSource {
-            ready_at: self.ready_at,
-            namesrv: self.namesrv.clone(),
-            tls: self.tls.clone(),
-            ports: ["namesrv", "external"].into_iter().zip(of_servers).collect(),
-        })
     }
 
     pub(crate) async fn stop(self) {

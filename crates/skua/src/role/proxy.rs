@@ -1,60 +1,40 @@
 //! A proxy in this process: the port for gRPC clients in front of all brokers of a cluster.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use skua_config::Settings;
-use skua_proxy::{ProxyNode, Readiness};
+use skua_proxy::{Proxy, ProxyNode, Readiness};
 use skua_remoting::tls::ServerTls;
 
 use super::grpc_metrics::GrpcMetricsSource;
 use super::metrics::of_certificate;
 use super::{grpc_transport, server_options};
-use crate::http::{MetricFamily, MetricsSource};
+use crate::http::{HealthRegistry, MetricFamily, MetricsSource};
 use crate::runtime;
 use crate::security::TlsContext;
 
-pub(crate) struct Proxy {
-    proxy: skua_proxy::Proxy,
-    watched: Arc<ProxyMetricsSource>,
-}
-
-impl Proxy {
-    /// Listens at once. Clients get an error that names the reason while there is no broker.
-    pub(crate) async fn start(settings: &Settings, tls: &TlsContext) -> anyhow::Result<Self> {
-        let config = &settings.proxy;
-        let (runtime, account) = (runtime::of_server(tls, None), tls.brokers.account.clone());
-        let node = ProxyNode::start(&runtime, settings, account).await?;
-        let (bind, _) = server_options(&settings.server, tls);
-        let transport = grpc_transport(&settings.server, tls);
-        let proxy = skua_proxy::Proxy::open(node, settings, &bind, &transport).await?;
-        let port = GrpcMetricsSource {
-            metrics: proxy.port().metrics(),
-            cluster: config.proxy_cluster_name.clone(),
-            name: config.proxy_name.clone(),
-            mode: "cluster",
-        };
-        let watched = Arc::new(ProxyMetricsSource {
-            readiness: proxy.readiness(),
-            port,
-            tls: tls.server.clone(),
-        });
-        tls.follow();
-        Ok(Self { proxy, watched })
-    }
-
-    pub(crate) fn addr(&self) -> SocketAddr {
-        self.proxy.port().addr()
-    }
-
-    /// The health and the metrics of this proxy, for the HTTP port.
-    pub(crate) fn watched(&self) -> Arc<dyn MetricsSource> {
-        self.watched.clone()
-    }
-
-    pub(crate) async fn stop(self) {
-        self.proxy.stop().await;
-    }
+/// Listens at once. Clients get an error that names the reason while there is no broker.
+pub(crate) async fn start(
+    settings: &Settings,
+    tls: &TlsContext,
+    health: &HealthRegistry,
+) -> anyhow::Result<Proxy> {
+    let config = &settings.proxy;
+    let (runtime, account) = (runtime::of_server(tls, None), tls.brokers.account.clone());
+    let node = ProxyNode::start(&runtime, settings, account).await?;
+    let (bind, _) = server_options(&settings.server, tls);
+    let transport = grpc_transport(&settings.server, tls);
+    let proxy = Proxy::open(node, settings, &bind, &transport).await?;
+    let port = GrpcMetricsSource {
+        metrics: proxy.port().metrics(),
+        cluster: config.proxy_cluster_name.clone(),
+        name: config.proxy_name.clone(),
+        mode: "cluster",
+    };
+    let readiness = proxy.readiness();
+    health.watch(Arc::new(ProxyMetricsSource { readiness, port, tls: tls.server.clone() }));
+    tls.follow();
+    Ok(proxy)
 }
 
 struct ProxyMetricsSource {

@@ -13,13 +13,12 @@ use skua_config::Settings;
 use skua_controller::request;
 use skua_node::runtime::AcceptedConnection;
 use skua_node::{ControllerNode, controller_options};
-use skua_remoting::tls::ServerTls;
 use skua_remoting::{Client, HandoffConnection, ProtocolHandoff, Server};
 use tokio::io::AsyncReadExt;
 
 use super::namesrv_guard::{Accounts, guarded};
 use super::{listen, server_options, stop_servers};
-use crate::http::MetricsSource;
+use crate::http::HealthRegistry;
 use crate::runtime;
 use crate::security::TlsContext;
 use metrics::ControllerMetricsSource;
@@ -33,12 +32,11 @@ const IN_FLIGHT_MAX: usize = 64;
 pub(crate) struct ControllerRole {
     node: ControllerNode,
     server: Server,
-    tls: Arc<ServerTls>,
 }
 
 impl ControllerRole {
     /// Opens the log, listens, and joins the other controllers.
-    pub(crate) async fn start(settings: Settings) -> anyhow::Result<Self> {
+    pub(crate) async fn start(settings: Settings, health: &HealthRegistry) -> anyhow::Result<Self> {
         let group = controller_options(&settings)?;
         let accounts = match Accounts::of(&settings)? {
             // No broker can check signatures for a controller, because brokers need it to start.
@@ -65,21 +63,14 @@ impl ControllerRole {
         options.other_protocol = Some(members(node.acceptor()));
         let server = Server::start(listener, ThrottledService::new(guarded), options)?;
         tls.follow();
-        Ok(Self { node, server, tls: tls.server.clone() })
+        let (service, ports) =
+            (node.service().clone(), vec![("controller", server.metrics().clone())]);
+        health.watch(Arc::new(ControllerMetricsSource { service, ports, tls: tls.server.clone() }));
+        Ok(Self { node, server })
     }
 
     pub(crate) fn local_addr(&self) -> SocketAddr {
         self.server.local_addr()
-    }
-
-    /// The health and the metrics of this controller, for the HTTP port.
-    pub(crate) fn watched(&self) -> Arc<dyn MetricsSource> {
-        let ports = vec![("controller", self.server.metrics().clone())];
-        Arc::new(ControllerMetricsSource {
-            service: self.node.service().clone(),
-            ports,
-            tls: self.tls.clone(),
-        })
     }
 
     pub(crate) async fn stop(self) -> anyhow::Result<()> {
