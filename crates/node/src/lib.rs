@@ -11,7 +11,6 @@ mod controller;
 mod deletion_notices;
 mod elector;
 mod java_slaves;
-mod known_master;
 mod last_run;
 mod name_server_entry;
 mod name_servers;

@@ -21,7 +21,6 @@ use skua_store::disk::{DiskResult, FileAllocation};
 use skua_store::{CopyRequest, RepairSource, ReplicaFetchResult, Store, StoreOptions};
 
 use crate::elector::raft::RaftAdmin;
-use crate::known_master::KnownMaster;
 use crate::name_servers::NameServers;
 use crate::replica_set::{ReplicaSet, id_at, origin_at};
 use crate::replication::from_slaves::SlaveDiscovery;
@@ -138,12 +137,13 @@ impl RepairPeers {
     /// Never ends.
     pub(crate) async fn note_masters(self: Arc<Self>, broker: Arc<Broker>) {
         let own = self.own.as_ref().map(|own| &own.address);
-        let mut master = KnownMaster::of(broker);
+        let mut seen = None;
         loop {
-            if let Some(addr) = master.refresh().address.clone().filter(|it| Some(it) != own) {
+            let leadership = broker.wait_for(|it| it.master.address != seen).await;
+            seen.clone_from(&leadership.master.address);
+            if let Some(addr) = seen.clone().filter(|it| Some(it) != own) {
                 lock(&self.members).entry(addr).or_default();
             }
-            master.changed().await;
         }
     }
 

@@ -49,6 +49,17 @@ impl Broker {
         self.role.changed.notified()
     }
 
+    /// Waits until the [`Leadership`] is as wanted, and returns it.
+    pub async fn wait_for(&self, is_wanted: impl Fn(&Leadership) -> bool) -> Arc<Leadership> {
+        loop {
+            let (changed, leadership) = (self.role_changed(), self.leadership());
+            if is_wanted(&leadership) {
+                return leadership;
+            }
+            changed.await;
+        }
+    }
+
     /// The address of the master, which may be this broker. `None` while requests must wait.
     pub fn master_address(&self) -> Option<String> {
         let leadership = self.leadership();

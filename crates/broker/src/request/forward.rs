@@ -18,6 +18,7 @@ use super::context::RequestContext;
 use super::lock;
 use crate::broker::Broker;
 use crate::error::RequestError;
+use crate::role::Role;
 use crate::runtime::RpcError;
 use crate::tables::{METADATA_POSITION_FIELD, REWIND_POSITION_FIELD};
 
@@ -120,7 +121,7 @@ async fn call_master(
                 let call = broker.runtime.call(&master, request.clone(), timeout_ms as u64);
                 let answer = if takes_over && polls > 0 {
                     // New messages come to this broker from then on, so the poll begins again here.
-                    match select(call, pin!(until_master(broker))).await {
+                    match select(call, pin!(broker.wait_for(|it| it.role == Role::Master))).await {
                         Either::Left((answer, _)) => answer,
                         Either::Right(_) => continue,
                     }
@@ -147,15 +148,5 @@ async fn call_master(
             return None;
         }
         broker.clock.sleep(pause_ms.min(left_ms)).limit(pin!(changed)).await;
-    }
-}
-
-async fn until_master(broker: &Broker) {
-    loop {
-        let changed = broker.role_changed();
-        if broker.is_master() {
-            return;
-        }
-        changed.await;
     }
 }

@@ -23,13 +23,13 @@ use anyhow::{anyhow, bail, ensure};
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use skua_broker::{MasterAddresses, SlaveLinkStatus};
+use skua_broker::SlaveLinkStatus;
 use skua_config::Settings;
 use skua_protocol::blocking::block_in_place;
 use skua_protocol::body::{ClusterInfo, DataVersion};
 use skua_protocol::names::MASTER_ID;
 use skua_protocol::request::{GetBrokerClusterInfo, QueryDataVersion};
-use skua_protocol::{Command, PhysicalOffset, ReplicaSetId, ResponseCode, json};
+use skua_protocol::{Command, ReplicaSetId, ResponseCode, json};
 use skua_store::Store;
 use tokio::sync::watch;
 
@@ -38,7 +38,6 @@ use super::pair_epoch::PeerEpochs;
 use super::peer_log::survey;
 use super::slave::SlaveReplicator;
 use super::{ReplicationState, tables};
-use crate::known_master::KnownMaster;
 use crate::last_run::Verdict;
 use crate::name_server_entry::NameServerEntry;
 use crate::name_servers::NameServers;
@@ -497,14 +496,11 @@ impl LogRecoveryFromSlaves<'_> {
                 "the empty store of this master is being filled"
             );
         }
-        let addresses =
-            MasterAddresses { ha: Some(survey.ha.clone()), address: Some(addr.to_owned()) };
-        let mut addresses = KnownMaster::fixed(addresses);
-        let mut slave = SlaveReplicator::of_master(self.shared.clone());
+        let mut slave = SlaveReplicator::of_master(self.shared.clone(), addr);
         let end = tokio::select! {
             biased;
-            () = until_appended(runtime, &store, PhysicalOffset(survey.end)) => None,
-            (end, _) = slave.connection(&survey.ha, &mut addresses) => Some(end),
+            _ = self.shared.role.wait_until(Duration::MAX, || store.appended().0 >= survey.end) => None,
+            (end, _) = slave.connection(&survey.ha) => Some(end),
         };
         match end {
             None => {}
@@ -519,20 +515,12 @@ impl LogRecoveryFromSlaves<'_> {
         let to = store.appended();
         if self.must {
             store.flushed(to).await?;
-            while store.dispatched() < to {
-                runtime.sleep(POLL_INTERVAL).await;
-            }
+            self.shared.role.wait_until(Duration::MAX, || store.dispatched() >= to).await;
             tables::complete_from(self.shared, addr, survey.is_skua).await?;
             block_in_place(|| runtime.disk().remove(&self.slaves.root.join(FILL_MARKER_FILE)))?;
             self.must = false;
         }
         skua_coverage::warn!(slave = addr, from, to = to.0, "the log was completed from a slave");
         Ok(())
-    }
-}
-
-async fn until_appended(runtime: &Runtime, store: &Store, end: PhysicalOffset) {
-    while store.appended() < end {
-        runtime.sleep(Duration::from_millis(5)).await;
     }
 }

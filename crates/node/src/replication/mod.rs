@@ -29,7 +29,6 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, watch};
 
 use crate::java_slaves::JavaSlaves;
-use crate::known_master::KnownMaster;
 use crate::peer_auth::PeerAuth;
 use crate::repair_peers::RepairPeers;
 use crate::replica_set::ReplicaSet;
@@ -199,33 +198,21 @@ impl Replication {
 }
 
 async fn follow_while_slave(shared: Arc<ReplicationState>) {
-    let (addresses, follows) = (KnownMaster::of(shared.broker.clone()), &shared.role.is_following);
-    let broker = shared.broker.clone();
+    let (broker, follows) = (&shared.broker, &shared.role.is_following);
     loop {
-        until_role(&broker, |role| matches!(role, Role::Slave(_))).await;
+        broker.wait_for(|it| matches!(it.role, Role::Slave(_))).await;
         // The role is read again afterwards, so a promotion sees this or ends the link unused.
         follows.send_replace(true);
         let news = Arc::new(watch::Sender::new(MasterLinkStatus::default()));
-        let follow = slave::follow(shared.clone(), addresses.clone(), news.clone());
-        let copy = tables::sync_metadata(shared.clone(), addresses.clone(), news.subscribe());
+        let follow = slave::follow(shared.clone(), news.clone());
+        let copy = tables::sync_metadata(shared.clone(), news.subscribe());
         tokio::select! {
             biased;
-            () = until_role(&broker, |role| !matches!(role, Role::Slave(_))) => {}
+            _ = broker.wait_for(|it| !matches!(it.role, Role::Slave(_))) => {}
             _ = async { tokio::join!(follow, copy) } => return,
         }
         broker.set_slave_view(SlaveLinkStatus::default());
         follows.send_replace(false);
-    }
-}
-
-/// Returns when the broker has one of the wanted roles.
-async fn until_role(broker: &Broker, is_wanted: impl Fn(Role) -> bool) {
-    loop {
-        let changed = broker.role_changed();
-        if is_wanted(broker.role()) {
-            return;
-        }
-        changed.await;
     }
 }
 

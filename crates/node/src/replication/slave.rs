@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use skua_broker::{MasterClient, SlaveLinkStatus};
+use skua_broker::{Leadership, MasterClient, SlaveLinkStatus};
 use skua_config::FlushDiskType;
 use skua_ha::{
     LinkError, LogRange, ReconnectBackoff, SlaveAction, SlaveLink, SlaveLinkOptions, may_truncate,
@@ -27,7 +27,6 @@ use super::{
     MasterLinkStatus, ReplicationState, entry_key, epoch_truncation, java, reverse_group,
     write_or_flush,
 };
-use crate::known_master::KnownMaster;
 use crate::refill;
 use crate::runtime::Instant;
 
@@ -48,19 +47,16 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(super) async fn follow(
     shared: Arc<ReplicationState>,
-    mut addresses: KnownMaster,
     news: Arc<watch::Sender<MasterLinkStatus>>,
 ) {
-    let runtime = &shared.runtime.clone();
+    let (runtime, broker) = (&shared.runtime.clone(), shared.broker.clone());
     let mut slave = SlaveReplicator::new(shared, news);
     let mut pause = ReconnectBackoff::default();
     let mut said = String::new();
     loop {
-        let Some(addr) = addresses.refresh().ha.clone() else {
-            addresses.changed().await;
-            continue;
-        };
-        let (mut end, lasted) = slave.connection(&addr, &mut addresses).await;
+        let known = broker.wait_for(|it| it.master.ha.is_some()).await;
+        let addr = known.master.ha.clone().unwrap_or_default();
+        let (mut end, lasted) = slave.connection(&addr).await;
         if matches!(end, DisconnectReason::Link(LinkError::LateHello)) {
             slave.knock_ms = (slave.knock_ms * 2).min(HELLO_TIMEOUT_MS_MAX);
         }
@@ -110,7 +106,7 @@ pub(super) async fn follow(
             () = runtime.sleep(Duration::from_millis(pause.next_ms())) => {}
             // The master that has asked will serve soon.
             () = slave.shared.master_asked.notified() => pause = ReconnectBackoff::default(),
-            () = addresses.changed() => {}
+            _ = broker.wait_for(|it| it.master != known.master) => {}
         }
     }
 }
@@ -125,8 +121,8 @@ pub(super) struct SlaveReplicator {
     /// When the offset where the logs start to differ was last looked for, and why the log was not
     /// truncated.
     refused_cut: Option<(Instant, String)>,
-    /// True if this broker is the master, which fetches missing records from a slave.
-    is_master: bool,
+    /// Set if this broker is the master, which fetches missing records from the slave at this address.
+    slave_address: Option<String>,
 }
 
 impl SlaveReplicator {
@@ -141,13 +137,13 @@ impl SlaveReplicator {
             view: SlaveLinkStatus::default(),
             master: None,
             refused_cut: None,
-            is_master: false,
+            slave_address: None,
         }
     }
 
     /// For a master that follows its slave for a while.
-    pub(crate) fn of_master(shared: Arc<ReplicationState>) -> Self {
-        Self { is_master: true, ..Self::new(shared, Arc::default()) }
+    pub(crate) fn of_master(shared: Arc<ReplicationState>, slave_address: &str) -> Self {
+        Self { slave_address: Some(slave_address.to_owned()), ..Self::new(shared, Arc::default()) }
     }
 
     /// Truncates the log where it starts to differ from the master's, if the configuration allows
@@ -190,7 +186,7 @@ impl SlaveReplicator {
             heartbeat_ms: i64::from(store.ha_send_heartbeat_interval),
             housekeeping_ms: i64::from(store.ha_housekeeping_interval),
             knock_ms: self.knock_ms,
-            group: if self.is_master {
+            group: if self.slave_address.is_some() {
                 reverse_group(self.shared.group)
             } else {
                 self.shared.group
@@ -209,21 +205,17 @@ impl SlaveReplicator {
     }
 
     /// Runs one connection. Returns why it ended, and true if it has brought any bytes of the log.
-    pub(crate) async fn connection(
-        &mut self,
-        addr: &str,
-        addresses: &mut KnownMaster,
-    ) -> (DisconnectReason, bool) {
+    pub(crate) async fn connection(&mut self, addr: &str) -> (DisconnectReason, bool) {
         self.view.master_ha = Some(addr.to_owned());
         self.master = None;
         let before = self.shared.store.appended();
         let mut heard = false;
-        let Err(mut end) = self.run(addr, addresses, &mut heard).await;
+        let Err(mut end) = self.run(addr, &mut heard).await;
         if let DisconnectReason::Link(LinkError::MustAdopt(id)) = end {
             end = match self.shared.replica_set.adopt(id).await {
                 Ok(()) => {
                     heard = false;
-                    let Err(end) = self.run(addr, addresses, &mut heard).await;
+                    let Err(end) = self.run(addr, &mut heard).await;
                     end
                 }
                 Err(error) => error.into(),
@@ -286,11 +278,11 @@ impl SlaveReplicator {
     async fn run(
         &mut self,
         addr: &str,
-        addresses: &mut KnownMaster,
         heard: &mut bool,
     ) -> Result<std::convert::Infallible, DisconnectReason> {
         let shared = self.shared.clone();
-        let (store, runtime) = (&shared.store, &shared.runtime);
+        let ReplicationState { store, runtime, broker, .. } = &*shared;
+        let is_slave = self.slave_address.is_none();
         if self.syncs() {
             // The request for more log also reports what this slave has, so that must be flushed
             // first.
@@ -333,7 +325,7 @@ impl SlaveReplicator {
                 if is_empty {
                     is_empty = false;
                     block_in_place(|| store.begin_at(offset))?;
-                    if offset.0 > 0 && link.is_skua() && !self.is_master {
+                    if offset.0 > 0 && link.is_skua() && is_slave {
                         shared.lacks_ended_queues.store(true, Ordering::SeqCst);
                         // The task `tables` asks for them now, and not after its pause.
                         self.news.send_modify(|_| ());
@@ -377,9 +369,14 @@ impl SlaveReplicator {
             };
             // The first report is still pending, and the master would count it as a copy.
             if link.is_java() && std::mem::take(&mut must_compare) {
-                let address = addresses.get().address;
+                let known = broker.leadership();
+                let address = self.slave_address.clone().or(known.master.address.clone());
+                let is_other = |it: &Leadership| {
+                    it.master != known.master || it.master.ha.as_deref() != Some(addr)
+                };
                 tokio::select! {
                     biased;
+                    _ = broker.wait_for(is_other), if is_slave => return Err(DisconnectReason::MasterChanged),
                     compared = java::compare(&shared, addr, address, own, &mut self.master) => {
                         // A slow Skua master refuses such a comparison. The next try waits longer.
                         if matches!(compared, Err(DisconnectReason::Io(_))) {
@@ -387,7 +384,6 @@ impl SlaveReplicator {
                         }
                         compared?;
                     }
-                    () = addresses.changed() => return Err(DisconnectReason::MasterChanged),
                 }
             }
             if link.is_accepted() {
@@ -395,7 +391,7 @@ impl SlaveReplicator {
                 (self.view.error, self.view.diverged) = (None, false);
                 // A master of RocketMQ does not tell the end of its log.
                 let has_all = link.master_log().is_none_or(|log| held.0 >= log.end);
-                if has_all && shared.epoch_log.is_none() && !self.is_master {
+                if has_all && shared.epoch_log.is_none() && is_slave {
                     shared.role.note_ready();
                 }
                 if link.master_log().is_none_or(|log| store.dispatched().0 >= log.end) {
@@ -437,10 +433,8 @@ impl SlaveReplicator {
                     flushed?;
                     flushing = None;
                 }
-                () = addresses.changed() => {
-                    if addresses.get().ha.as_deref() != Some(addr) {
-                        return Err(DisconnectReason::MasterChanged);
-                    }
+                _ = broker.wait_for(|it| it.master.ha.as_deref() != Some(addr)), if is_slave => {
+                    return Err(DisconnectReason::MasterChanged);
                 }
                 read = reader.read(&mut input) => match read? {
                     0 => return Err(std::io::Error::from(std::io::ErrorKind::ConnectionReset).into()),

@@ -6,12 +6,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use skua_broker::{JavaMetadataSync, MasterAddresses, MasterClient, TakeoverPhase};
+use skua_broker::{JavaMetadataSync, Leadership, MasterAddresses, MasterClient, TakeoverPhase};
 use skua_protocol::PhysicalOffset;
 use tokio::sync::watch;
 
 use super::{MasterLinkStatus, ReplicationState};
-use crate::known_master::KnownMaster;
 
 /// How often a Java master's tables are copied (Java: `BrokerController.initializeBrokerScheduledTasks`).
 const METADATA_SYNC_INTERVAL: Duration = Duration::from_secs(3);
@@ -19,12 +18,9 @@ const METADATA_SYNC_INTERVAL: Duration = Duration::from_secs(3);
 const OFFSET_SYNC_INTERVAL: Duration = Duration::from_millis(500);
 /// How long copied tables wait for their messages. Newer tables would have to wait even longer.
 const LOG_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often a slave checks whether its log has the messages that an answer refers to.
-const LOG_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 pub(super) async fn sync_metadata(
     shared: Arc<ReplicationState>,
-    addresses: KnownMaster,
     mut news: watch::Receiver<MasterLinkStatus>,
 ) {
     let mut was_well = true;
@@ -34,7 +30,7 @@ pub(super) async fn sync_metadata(
             let mut link =
                 MetadataSync { shared: &shared, has_overruled: false, has_ended_queues: false };
             loop {
-                let addr = address(&addresses.get());
+                let addr = address(&shared.broker.leadership().master);
                 if let Some(addr) = &addr {
                     let done = link.round(addr, told.is_java).await;
                     match (std::mem::replace(&mut was_well, done.is_ok()), done) {
@@ -59,23 +55,14 @@ pub(super) async fn sync_metadata(
                     .await;
             }
         };
+        // A takeover makes the last copy itself, and no later one may replace it.
+        let holds = |it: &Leadership| it.takeover == Some(TakeoverPhase::Holding);
         tokio::select! {
             biased;
             changed = news.changed() => if changed.is_err() { return },
-            () = until_holding(&shared, true) => until_holding(&shared, false).await,
+            _ = shared.broker.wait_for(holds) => drop(shared.broker.wait_for(|it| !holds(it)).await),
             () = rounds, if told.follows => {}
         }
-    }
-}
-
-/// A takeover makes the last copy itself, and no later one may replace it.
-async fn until_holding(shared: &ReplicationState, is_wanted: bool) {
-    loop {
-        let changed = shared.broker.role_changed();
-        if (shared.broker.leadership().takeover == Some(TakeoverPhase::Holding)) == is_wanted {
-            return;
-        }
-        changed.await;
     }
 }
 
@@ -136,13 +123,8 @@ impl MetadataSync<'_> {
 
     /// Waits until the queues have the records before `end`. Returns false if that takes too long.
     async fn reaches(&self, end: PhysicalOffset) -> bool {
-        let ReplicationState { runtime, store, .. } = self.shared;
-        let dispatched = async {
-            while store.dispatched() < end {
-                runtime.sleep(LOG_POLL_INTERVAL).await;
-            }
-        };
-        runtime.timeout(LOG_CATCH_UP_TIMEOUT, dispatched).await.is_ok()
+        let ReplicationState { role, store, .. } = self.shared;
+        role.wait_until(LOG_CATCH_UP_TIMEOUT, || store.dispatched() >= end).await
     }
 }
 
