@@ -65,13 +65,6 @@ pub trait BrokerRuntime: Send + Sync + 'static {
     /// Another broker of the group says where the master is: its address for replication, and for
     /// requests.
     fn master_is_at(&self, ha: &str, address: Option<&str>);
-    /// Sends a request to the master of another broker name in the cluster.
-    fn call_broker(
-        &self,
-        name: &str,
-        request: Command,
-        timeout_ms: u64,
-    ) -> BoxFuture<Result<Command, String>>;
     /// Sends a request to `addr`, which must be a broker of this replica set.
     fn call(
         &self,

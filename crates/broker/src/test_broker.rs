@@ -70,6 +70,28 @@ impl TestRuntime {
     }
 }
 
+impl TestRuntime {
+    fn call_broker(&self, name: &str, request: Command) -> BoxFuture<Result<Command, String>> {
+        lock(&self.in_own_name).push(request.clone());
+        let other = lock(&self.others).get(name).cloned();
+        let Some((broker, peer)) = other else {
+            return Box::pin(std::future::ready(Err(format!("no broker {name}"))));
+        };
+        let peer: Arc<dyn Peer> = peer;
+        let now = broker.clock.now();
+        let mut outcome = broker.serve(&peer, request, now);
+        Box::pin(async move {
+            loop {
+                match outcome {
+                    ServiceOutcome::Reply(answer) => return Ok(answer),
+                    ServiceOutcome::Blocking(work) => outcome = work(),
+                    ServiceOutcome::Later(answer) => return Ok(answer.await),
+                }
+            }
+        })
+    }
+}
+
 impl BrokerRuntime for TestRuntime {
     fn has_replica_at(&self, _: std::net::IpAddr) -> bool {
         self.has_replica.load(Ordering::SeqCst)
@@ -105,15 +127,10 @@ impl BrokerRuntime for TestRuntime {
 
     fn master_is_at(&self, _: &str, _: Option<&str>) {}
 
-    fn call(
-        &self,
-        addr: &str,
-        request: Command,
-        timeout_ms: u64,
-    ) -> BoxFuture<Result<Command, RpcError>> {
+    fn call(&self, addr: &str, request: Command, _: u64) -> BoxFuture<Result<Command, RpcError>> {
         let (others, addr) = (self.others.clone(), addr.to_owned());
         let called = lock(&others).get(&addr).map(|(broker, _)| Arc::downgrade(broker));
-        let mut answer = self.call_broker(&addr, request, timeout_ms);
+        let mut answer = self.call_broker(&addr, request);
         // A broker that ends meanwhile does not answer.
         Box::pin(std::future::poll_fn(move |context| {
             let there = lock(&others).get(&addr).map(|(broker, _)| Arc::downgrade(broker));
@@ -126,31 +143,6 @@ impl BrokerRuntime for TestRuntime {
             }
             answer.as_mut().poll(context).map(|answer| answer.map_err(RpcError::NotSent))
         }))
-    }
-
-    fn call_broker(
-        &self,
-        name: &str,
-        request: Command,
-        _: u64,
-    ) -> BoxFuture<Result<Command, String>> {
-        lock(&self.in_own_name).push(request.clone());
-        let other = lock(&self.others).get(name).cloned();
-        let Some((broker, peer)) = other else {
-            return Box::pin(std::future::ready(Err(format!("no broker {name}"))));
-        };
-        let peer: Arc<dyn Peer> = peer;
-        let now = broker.clock.now();
-        let mut outcome = broker.serve(&peer, request, now);
-        Box::pin(async move {
-            loop {
-                match outcome {
-                    ServiceOutcome::Reply(answer) => return Ok(answer),
-                    ServiceOutcome::Blocking(work) => outcome = work(),
-                    ServiceOutcome::Later(answer) => return Ok(answer.await),
-                }
-            }
-        })
     }
 
     fn change_roles(&self, _: crate::RoleRequest) -> BoxFuture<Result<Command, String>> {

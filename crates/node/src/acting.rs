@@ -9,13 +9,12 @@ use futures_util::future::join_all;
 use skua_broker::{Broker, PeerReplicas, Role};
 use skua_protocol::body::BrokerMemberGroupResponse;
 use skua_protocol::names::MASTER_ID;
-use skua_protocol::request::{BrokerHeartbeat, ExchangeBrokerHaInfo};
+use skua_protocol::request::{BrokerHeartbeat, ExchangeBrokerHaInfo, GetBrokerMemberGroup};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, json};
 use tokio::sync::{oneshot, watch};
 
 use crate::name_servers::NameServers;
-use crate::peer_brokers::members_at;
 use crate::repair_peers::saved_members;
 use crate::runtime::{RpcClient, Runtime, Task};
 
@@ -131,18 +130,11 @@ impl ActingMasterClient {
 
     async fn heartbeat(&self, addr: &str, beat: Command, limit_ms: u64) {
         let sent_at = self.runtime.monotonic();
-        let body = self
-            .client
-            .call(addr, beat, limit_ms)
-            .await
-            .map(|answer| answer.body)
-            .unwrap_or_default();
+        let answer = self.client.call(addr, beat, limit_ms).await;
         let mut answers = lock(&self.heartbeat_answers);
-        match json::from_slice::<BrokerMemberGroupResponse>(&body) {
-            Ok(list) => {
-                answers.insert(addr.to_owned(), (sent_at, list.broker_member_group.broker_addrs))
-            }
-            Err(_) => answers.remove(addr),
+        match answer.ok().and_then(|answer| members_in(&answer.body)) {
+            Some(members) => answers.insert(addr.to_owned(), (sent_at, members)),
+            None => answers.remove(addr),
         };
     }
 
@@ -195,10 +187,15 @@ impl ActingMasterClient {
         let addrs = self.namesrvs.now();
         let calls = addrs.iter().map(|addr| async move {
             if is_online && let Some(members) = self.members_from_heartbeat(addr, own.broker_id) {
-                return Ok(members);
+                return Some(members);
             }
-            members_at(&self.client, addr, &own.cluster_name, &own.broker_name, RPC_TIMEOUT_MS)
-                .await
+            let asked = GetBrokerMemberGroup {
+                cluster_name: own.cluster_name.clone(),
+                broker_name: own.broker_name.clone(),
+            };
+            members_in(
+                &self.client.request_with_body(addr, &asked, "", RPC_TIMEOUT_MS).await.ok()?.1,
+            )
         });
         let mut all: Option<BTreeMap<_, _>> = None;
         for listed in join_all(calls).await.into_iter().flatten() {
@@ -220,6 +217,10 @@ impl ActingMasterClient {
         join_all(listed.values().map(|addr| self.client.request(addr, &here, RPC_TIMEOUT_MS)))
             .await;
     }
+}
+
+fn members_in(body: &[u8]) -> Option<Members> {
+    Some(json::from_slice::<BrokerMemberGroupResponse>(body).ok()?.broker_member_group.broker_addrs)
 }
 
 fn millis(value: i32) -> Duration {

@@ -17,7 +17,6 @@ mod name_servers;
 mod node;
 mod outbound;
 mod peer_auth;
-mod peer_brokers;
 mod peer_connections;
 mod readiness;
 mod refill;

@@ -26,7 +26,6 @@ use crate::last_run::{LastRun, RunFacts, Verdict};
 use crate::name_servers::NameServers;
 use crate::outbound::OutboundCalls;
 use crate::peer_auth::PeerAuth;
-use crate::peer_brokers::PeerBrokerClient;
 use crate::readiness::Readiness;
 use crate::refill::{self, StoreRequests};
 use crate::registration::{self, Registrar, RegistrationStatus};
@@ -175,7 +174,6 @@ impl BrokerNode {
         let epoch_log =
             store.is_controlled().then(|| EpochLog::open(runtime, control.clone(), &settings));
         let epoch_log = epoch_log.transpose()?;
-        let cluster = settings.broker.broker_cluster_name.clone();
         let replicas =
             Replicas::new(u64::try_from(settings.store.ha_max_gap_not_in_sync).unwrap_or(0));
         let outbound = Arc::new(OutboundCalls {
@@ -187,12 +185,6 @@ impl BrokerNode {
             replica_call_bytes: Arc::new(tokio::sync::Semaphore::new(
                 crate::outbound::REPLICA_CALL_BYTES_MAX,
             )),
-            neighbours: PeerBrokerClient::new(
-                runtime.clone(),
-                client.clone(),
-                name_servers.clone(),
-                cluster,
-            ),
             client: client.clone(),
             replicas: replicas.clone(),
             replication: elector::replication(control.clone(), replicas.clone(), epoch_log.clone()),

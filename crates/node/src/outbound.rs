@@ -17,7 +17,6 @@ use tokio::sync::Semaphore;
 
 use crate::elector::ElectorReplication;
 use crate::elector::raft::{self, PeerNetwork};
-use crate::peer_brokers::PeerBrokerClient;
 use crate::registration::RegistrationRequests;
 use crate::repair_peers::RepairPeers;
 use crate::replica_set::ReplicaSet;
@@ -40,7 +39,6 @@ pub(crate) struct OutboundCalls {
     /// Wakes the thread of each kind of timed work.
     pub timed_work: [AtomicWaker; ScheduledTaskKind::ALL.len()],
     pub routes: Arc<RouteCache>,
-    pub neighbours: Arc<PeerBrokerClient>,
     pub peers: Arc<RepairPeers>,
     /// See [`REPLICA_CALL_BYTES_MAX`].
     pub replica_call_bytes: Arc<Semaphore>,
@@ -184,16 +182,6 @@ impl BrokerRuntime for OutboundCalls {
             Some(group) => Some(group.origin()),
             None => Some(self.replica_set.as_ref()?.id()?.to_string()),
         }
-    }
-
-    fn call_broker(
-        &self,
-        name: &str,
-        request: Command,
-        timeout_ms: u64,
-    ) -> BoxFuture<Result<Command, String>> {
-        let (neighbours, name) = (self.neighbours.clone(), name.to_owned());
-        Box::pin(async move { neighbours.call(&name, request, timeout_ms).await })
     }
 
     fn change_roles(&self, request: RoleRequest) -> BoxFuture<Result<Command, String>> {

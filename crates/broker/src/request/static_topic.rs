@@ -351,10 +351,17 @@ async fn forward(broker: &Broker, item: &Item, request: Command) -> Command {
     onward.fields.set("lo", "false");
     onward.fields.set("bname", item.bname.clone());
     let timeout_ms = u64::try_from(broker.settings().broker.forward_timeout).unwrap_or(0);
-    broker.runtime.call_broker(&item.bname, onward, timeout_ms).await.unwrap_or_else(|cause| {
-        let broker = item.bname.clone();
-        RequestError::Forward { broker, cause }.answer()
-    })
+    let failed =
+        |cause: String| RequestError::Forward { broker: item.bname.clone(), cause }.answer();
+    let route = broker.runtime.route(onward.fields.get("topic").unwrap_or_default()).await;
+    let data =
+        route.unwrap_or_default().broker_datas.into_iter().find(|it| it.broker_name == item.bname);
+    // The lowest id is that of the master, or of the broker that acts for it.
+    let Some(addr) = data.and_then(|it| it.broker_addrs.into_values().next()) else {
+        return failed("the route of the topic does not have it".to_owned());
+    };
+    let answer = broker.runtime.call_other(&addr, onward, timeout_ms).await;
+    answer.unwrap_or_else(|cause| failed(cause.to_string()))
 }
 
 /// Changes an answer when it arrives.

@@ -1,4 +1,4 @@
-use skua_protocol::body::{SubscriptionData, TopicConfigSerializeWrapper};
+use skua_protocol::body::{BrokerData, RouteData, SubscriptionData, TopicConfigSerializeWrapper};
 use skua_protocol::record::Message;
 use skua_protocol::request::{
     GetAllTopicConfig, GetMaxOffset, GetMaxOffsetResponse, GetMinOffset, GetMinOffsetResponse,
@@ -110,6 +110,10 @@ fn remapped() -> (TestBroker, TestBroker) {
     assert_eq!(set(&new, 2, &[(0, items)]).code, 0);
     let others = [("broker-a".to_owned(), (old.broker.clone(), old.peer.clone()))];
     lock(&new.asked.others).extend(others);
+    let broker_addrs = [(0, "broker-a".to_owned())].into();
+    let data = BrokerData { broker_name: "broker-a".into(), broker_addrs, ..BrokerData::default() };
+    lock(&new.asked.routes)
+        .insert("S".into(), RouteData { broker_datas: vec![data], ..RouteData::default() });
     (old, new)
 }
 

@@ -71,10 +71,6 @@ impl BrokerRuntime for Alone {
 
     fn master_is_at(&self, _: &str, _: Option<&str>) {}
 
-    fn call_broker(&self, name: &str, _: Command, _: u64) -> BoxFuture<Result<Command, String>> {
-        done(Err(format!("no broker {name}")))
-    }
-
     fn call(&self, addr: &str, _: Command, _: u64) -> BoxFuture<Result<Command, RpcError>> {
         done(Err(RpcError::NotSent(format!("nobody is at {addr}"))))
     }
