@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use skua_config::Settings;
 use skua_protocol::body::{Epoch, RaftStatus, RouteData};
-use skua_protocol::request::{HandOver, RaftControl, TakeOver};
+use skua_protocol::request::{ExchangeBrokerHaInfo, HandOver, RaftControl, TakeOver};
 use skua_protocol::service::BoxFuture;
 use skua_protocol::{Command, Millis, PhysicalOffset};
 
@@ -62,9 +62,6 @@ pub trait BrokerRuntime: Send + Sync + 'static {
     /// [`run_due`](crate::Broker::run_due) must be called for `work` at `at`, which is earlier
     /// than it returned.
     fn wake(&self, work: ScheduledTaskKind, at: Millis);
-    /// Another broker of the group says where the master is: its address for replication, and for
-    /// requests.
-    fn master_is_at(&self, ha: &str, address: Option<&str>);
     /// Sends a request to `addr`, which must be a broker of this replica set.
     fn call(
         &self,
@@ -128,6 +125,8 @@ pub trait BrokerRuntime: Send + Sync + 'static {
 
 /// A request that the node serves, because it owns the roles.
 pub enum RoleRequest {
+    /// Another broker of the replica set says where the master is.
+    MasterIsAt(ExchangeBrokerHaInfo),
     HandOver(HandOver),
     TakeOver(TakeOver),
     Raft(RaftControl),

@@ -125,8 +125,6 @@ impl BrokerRuntime for TestRuntime {
         self.wake.fetch_min(at.0, Ordering::SeqCst);
     }
 
-    fn master_is_at(&self, _: &str, _: Option<&str>) {}
-
     fn call(&self, addr: &str, request: Command, _: u64) -> BoxFuture<Result<Command, RpcError>> {
         let (others, addr) = (self.others.clone(), addr.to_owned());
         let called = lock(&others).get(&addr).map(|(broker, _)| Arc::downgrade(broker));

@@ -92,11 +92,6 @@ impl BrokerRuntime for OutboundCalls {
         self.runtime.system().local_text(at)
     }
 
-    fn master_is_at(&self, ha: &str, address: Option<&str>) {
-        self.ask_controller();
-        self.role_requests.master_is_at(ha.to_owned(), address.map(str::to_owned));
-    }
-
     fn slaves(&self, end: PhysicalOffset) -> (Vec<SlaveProgress>, Vec<(IpAddr, String)>) {
         let slave = |ReplicaStatus { addr, in_sync, progress, .. }| {
             let ReplicaProgress { acked, reported, sent, lag_ms, bytes_per_second, .. } = progress;

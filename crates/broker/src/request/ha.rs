@@ -20,15 +20,15 @@ use crate::runtime::RoleRequest;
 
 /// Answers a slave with this master's address. If the request has an address, this slave notes it as
 /// its master's.
-pub(crate) fn exchange(call: &RequestContext<'_>, request: Command) -> HandlerResult {
+pub(crate) fn exchange(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
     let broker = call.broker;
     let header: ExchangeBrokerHaInfo = request.header()?;
     let mut answer = ExchangeBrokerHaInfoResponse::default();
-    if let Some(address) = header.master_ha_address.filter(|address| !address.is_empty()) {
-        if broker.role.is_slave() {
-            broker.runtime.master_is_at(&address, header.master_address.as_deref());
-        }
-    } else if !broker.role.is_slave() {
+    let has_address = header.master_ha_address.as_ref().is_some_and(|address| !address.is_empty());
+    if has_address && broker.role.is_slave() {
+        broker.runtime.ask_controller();
+        return Ok(ask_node(broker, RoleRequest::MasterIsAt(header), RequestError::Other));
+    } else if !has_address && broker.is_master() {
         answer.master_ha_address = Some(broker.ha_address().into());
         answer.master_flush_offset = Some(broker.store.recovered().end as i64);
         answer.master_address = Some(broker.identity.address.clone().into());
@@ -38,7 +38,7 @@ pub(crate) fn exchange(call: &RequestContext<'_>, request: Command) -> HandlerRe
     if broker.runtime.epochs().is_some() {
         answer.fields.push(IS_SKUA_FIELD, "true");
     }
-    Ok(answer)
+    Ok(ServiceOutcome::Reply(answer))
 }
 
 /// The epochs of the log in controller mode.

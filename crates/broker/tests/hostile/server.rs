@@ -154,8 +154,6 @@ impl BrokerRuntime for Alone {
 
     fn wake(&self, _: ScheduledTaskKind, _: Millis) {}
 
-    fn master_is_at(&self, _: &str, _: Option<&str>) {}
-
     fn call(&self, addr: &str, _: Command, _: u64) -> BoxFuture<Result<Command, RpcError>> {
         ready(Err(RpcError::NotSent(format!("nobody is at {addr}"))))
     }

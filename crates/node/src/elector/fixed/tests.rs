@@ -69,8 +69,6 @@ impl BrokerRuntime for Alone {
 
     fn wake(&self, _: ScheduledTaskKind, _: Millis) {}
 
-    fn master_is_at(&self, _: &str, _: Option<&str>) {}
-
     fn call(&self, addr: &str, _: Command, _: u64) -> BoxFuture<Result<Command, RpcError>> {
         done(Err(RpcError::NotSent(format!("nobody is at {addr}"))))
     }
