@@ -104,6 +104,12 @@ pub(crate) fn start_at_end(
     check_start(broker, topic, queue, end)
 }
 
+/// Reads the field `boundaryType` of a search by time.
+pub(crate) fn boundary_of(name: Option<&str>) -> BoundaryType {
+    let is_upper = name.is_some_and(|name| name.eq_ignore_ascii_case("UPPER"));
+    if is_upper { BoundaryType::Upper } else { BoundaryType::Lower }
+}
+
 /// The first or last offset of a queue's messages for a time, for a consumer that will start there.
 pub(crate) fn start_at_time(
     broker: &Broker,

@@ -14,7 +14,8 @@ use skua_store::BoundaryType;
 use skua_tiered::PendingRead;
 
 use super::bounds::{
-    check_start, end_of, exact_min_of, high_watermark_of, min_of, start_at_end, start_at_time,
+    boundary_of, check_start, end_of, exact_min_of, high_watermark_of, min_of, start_at_end,
+    start_at_time,
 };
 use super::context::{HandlerOutcome, HandlerResult, RequestContext, reply};
 use super::{start_offsets, to_client};
@@ -131,8 +132,7 @@ pub(crate) fn min(call: &RequestContext<'_>, request: Command) -> HandlerResult 
 pub(crate) fn by_time(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let broker = call.broker;
     let header: SearchOffsetByTimestamp = request.header()?;
-    let upper = header.boundary_type.is_some_and(|name| name.eq_ignore_ascii_case("UPPER"));
-    let boundary = if upper { BoundaryType::Upper } else { BoundaryType::Lower };
+    let boundary = boundary_of(header.boundary_type.as_deref());
     let time = Millis(header.timestamp);
     let lite = header.lite_topic.as_deref().filter(|name| !name.trim().is_empty());
     let lite = lite.and_then(|name| lite::queue_name(&header.topic, name));

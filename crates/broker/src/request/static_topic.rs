@@ -11,9 +11,8 @@ use skua_protocol::request::{
 };
 use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json, names};
-use skua_store::BoundaryType;
 
-use super::bounds::start_at_time;
+use super::bounds::{boundary_of, start_at_time};
 use super::context::{HandlerResult, RequestContext, reply};
 use super::fetching::until_fetched;
 use super::handler_spec::{HandlerSpec, LogicalQueue, QueueOperation};
@@ -64,8 +63,7 @@ pub(super) fn serve(
     if request.fields.get("lo") == Some("false") {
         return durability::serve(call, row, request);
     }
-    let number = |field: &str| request.fields.get(field).and_then(|text| text.parse::<i64>().ok());
-    let asked = number(fields.queue).and_then(|queue| i32::try_from(queue).ok());
+    let asked = number(&request, fields.queue).and_then(|queue| i32::try_from(queue).ok());
     let Some(mut logical) = asked else { return durability::serve(call, row, request) };
     if logical < 0 && fields.about == QueueOperation::Send {
         logical = mapping.hosted_queues.keys().next().copied().unwrap_or(logical);
@@ -86,44 +84,37 @@ pub(super) fn serve(
     match fields.about {
         QueueOperation::Send => logical_request.send(request),
         QueueOperation::Pull => {
-            let from = number("queueOffset").unwrap_or(0);
+            let from = number(&request, "queueOffset").unwrap_or(0);
             item_of(items, from)
                 .map_or_else(undecided, |item| logical_request.pull(item, from, request))
         }
         QueueOperation::Commit => {
-            let offset = number("commitOffset").unwrap_or(0);
+            let offset = number(&request, "commitOffset").unwrap_or(0);
             let Some(item) = item_of(items, offset) else { return undecided() };
             let mut onward = request;
             onward.fields.set("commitOffset", item.physical(offset).to_string());
-            logical_request.send_to_item(item, onward, |answer| answer)
+            logical_request.send_to_item(item, onward, |_, answer| answer)
         }
         QueueOperation::Committed => logical_request.query_offset(request),
         QueueOperation::Last => {
             let Some(item) = item_of(items, i64::MAX) else { return undecided() };
-            let of = item.clone();
-            logical_request
-                .send_to_item(item, request, move |answer| with_offset(answer, |o| of.logical(o)))
+            logical_request.send_to_item(item, request, with_logical_offset)
         }
         QueueOperation::First => {
             let Some(item) = item_of(items, 0) else { return undecided() };
-            let of = item.clone();
-            logical_request.send_to_item(item, request, move |answer| {
-                with_offset(answer, |o| of.logical_within(o))
+            logical_request.send_to_item(item, request, |item, answer| {
+                with_offset(answer, |offset| item.logical_within(offset))
             })
         }
         QueueOperation::FirstTime => {
             let Some(item) = item_of(items, 0) else { return undecided() };
-            logical_request.send_to_item(item, request, |answer| {
+            logical_request.send_to_item(item, request, |_, answer| {
                 let time = answer.header::<GetEarliestMsgStoreTimeResponse>();
-                if time.is_ok() { answer } else { reply_of(RequestError::NoMappedTime) }
+                if time.is_ok() { answer } else { RequestError::NoMappedTime.answer() }
             })
         }
-        QueueOperation::ByTime => logical_request.search(number("timestamp").unwrap_or(0), request),
+        QueueOperation::ByTime => logical_request.search(request),
     }
-}
-
-fn reply_of(error: RequestError) -> Command {
-    error.answer()
 }
 
 /// A request about a logical queue whose leader is this broker.
@@ -143,25 +134,28 @@ impl LogicalQueueRequest<'_> {
         &self,
         item: &Item,
         mut request: Command,
-        back: impl FnOnce(Command) -> Command + Send + 'static,
+        back: impl FnOnce(&Item, Command) -> Command + Send + 'static,
     ) -> ServiceOutcome {
         request.fields.set(self.queue_field, item.queue_id.to_string());
+        let item = item.clone();
         if item.bname == self.mapping.bname {
-            return map(durability::serve(self.call, self.row, request), back);
+            let outcome = durability::serve(self.call, self.row, request);
+            return outcome.map(move |answer| back(&item, answer));
         }
-        let (broker, item) = (self.call.broker.clone(), item.clone());
-        ServiceOutcome::Later(Box::pin(async move { back(forward(&broker, &item, request).await) }))
+        let broker = self.call.broker.clone();
+        ServiceOutcome::Later(Box::pin(async move {
+            let answer = forward(&broker, &item, &request).await;
+            back(&item, answer)
+        }))
     }
 
     fn send(&self, request: Command) -> ServiceOutcome {
-        let Some(leader) = self.items.last().cloned() else {
-            return reply(Err(RequestError::UndecidedQueue(self.logical)));
-        };
         let logical = self.logical;
-        let item = leader.clone();
-        self.send_to_item(&item, request, move |mut answer| {
-            let physical = answer.fields.get("queueOffset").and_then(|text| text.parse().ok());
-            if let Some(physical) = physical {
+        let Some(leader) = self.items.last() else {
+            return reply(Err(RequestError::UndecidedQueue(logical)));
+        };
+        self.send_to_item(leader, request, move |leader, mut answer| {
+            if let Some(physical) = number(&answer, "queueOffset") {
                 answer.fields.set("queueId", logical.to_string());
                 answer.fields.set("queueOffset", leader.logical_within(physical).to_string());
             }
@@ -171,9 +165,6 @@ impl LogicalQueueRequest<'_> {
 
     fn pull(&self, item: &Item, from: i64, mut request: Command) -> ServiceOutcome {
         let physical = item.physical(from);
-        let number = |request: &Command, field: &str| {
-            request.fields.get(field).and_then(|text| text.parse::<i64>().ok())
-        };
         request.fields.set("queueOffset", physical.to_string());
         if item.has_end()
             && let Some(most) = number(&request, "maxMsgNums")
@@ -196,18 +187,13 @@ impl LogicalQueueRequest<'_> {
         }
         request.fields.set("sysFlag", flags.to_string());
         let items = self.items.to_vec();
-        let item = item.clone();
-        let asked = item.clone();
-        self.send_to_item(&asked, request, move |answer| pulled(&items, &item, physical, answer))
+        self.send_to_item(item, request, move |item, answer| pulled(&items, item, physical, answer))
     }
 
     /// Java: the offset in the newest item that has one.
     fn query_offset(&self, request: Command) -> ServiceOutcome {
         if let [item] = self.items {
-            let of = item.clone();
-            return self.send_to_item(item, request, move |answer| {
-                with_offset(answer, |offset| of.logical(offset))
-            });
+            return self.send_to_item(item, request, with_logical_offset);
         }
         durability::serve_with(self.call, self.row, request, |request| self.query_items(request))
     }
@@ -228,9 +214,7 @@ impl LogicalQueueRequest<'_> {
                         queue: item.queue_id,
                     })
                 } else {
-                    let mut asked = request.clone();
-                    asked.fields.set("queueId", item.queue_id.to_string());
-                    let answer = forward(&broker, item, asked).await;
+                    let answer = forward(&broker, item, &request).await;
                     match ResponseCode::from_i32(answer.code) {
                         Some(ResponseCode::Success) => {
                             let header = answer.header::<QueryConsumerOffsetResponse>();
@@ -265,17 +249,16 @@ impl LogicalQueueRequest<'_> {
     }
 
     /// Searches the oldest item that has a message of that time or later.
-    fn search(&self, timestamp: i64, request: Command) -> ServiceOutcome {
+    fn search(&self, request: Command) -> ServiceOutcome {
+        let time = Millis(number(&request, "timestamp").unwrap_or(0));
         let broker = self.call.broker.clone();
         let items: Vec<Item> = self.items.iter().filter(|i| i.is_decided()).cloned().collect();
         let own = self.mapping.bname.clone();
         let topic = self.mapping.topic.clone();
-        let upper = request.fields.get("boundaryType");
-        let upper = upper.is_some_and(|name| name.eq_ignore_ascii_case("UPPER"));
-        let boundary = if upper { BoundaryType::Upper } else { BoundaryType::Lower };
+        let boundary = boundary_of(request.fields.get("boundaryType"));
         ServiceOutcome::Blocking(Box::new(move || {
             let here = move |broker: &Broker, item: &Item| {
-                start_at_time(broker, &topic, item.queue_id, Millis(timestamp), boundary)
+                start_at_time(broker, &topic, item.queue_id, time, boundary)
             };
             let local: Vec<_> =
                 items.iter().map(|item| (item.bname == own).then(|| here(&broker, item))).collect();
@@ -292,9 +275,7 @@ impl LogicalQueueRequest<'_> {
                             }
                         }
                         None => {
-                            let mut asked = request.clone();
-                            asked.fields.set("queueId", item.queue_id.to_string());
-                            let answer = forward(&broker, item, asked).await;
+                            let answer = forward(&broker, item, &request).await;
                             match answer.header::<SearchOffsetByTimestampResponse>() {
                                 Ok(header) => Ok(header.offset),
                                 Err(_) => return answer,
@@ -343,11 +324,12 @@ fn rebuilt(request: &Command) -> Result<Command, RequestError> {
 }
 
 /// Sends a request to the broker that has the item's physical queue.
-async fn forward(broker: &Broker, item: &Item, request: Command) -> Command {
-    let mut onward = match rebuilt(&request) {
+async fn forward(broker: &Broker, item: &Item, request: &Command) -> Command {
+    let mut onward = match rebuilt(request) {
         Ok(onward) => onward,
         Err(error) => return error.answer(),
     };
+    onward.fields.set("queueId", item.queue_id.to_string());
     onward.fields.set("lo", "false");
     onward.fields.set("bname", item.bname.clone());
     let timeout_ms = u64::try_from(broker.settings().broker.forward_timeout).unwrap_or(0);
@@ -364,25 +346,16 @@ async fn forward(broker: &Broker, item: &Item, request: Command) -> Command {
     answer.unwrap_or_else(|cause| failed(cause.to_string()))
 }
 
-/// Changes an answer when it arrives.
-fn map(
-    outcome: ServiceOutcome,
-    change: impl FnOnce(Command) -> Command + Send + 'static,
-) -> ServiceOutcome {
-    match outcome {
-        ServiceOutcome::Reply(answer) => ServiceOutcome::Reply(change(answer)),
-        ServiceOutcome::Later(answer) => {
-            ServiceOutcome::Later(Box::pin(async move { change(answer.await) }))
-        }
-        ServiceOutcome::Blocking(work) => {
-            ServiceOutcome::Blocking(Box::new(move || map(work(), change)))
-        }
-    }
+fn number(command: &Command, field: &str) -> Option<i64> {
+    command.fields.get(field)?.parse().ok()
+}
+
+fn with_logical_offset(item: &Item, answer: Command) -> Command {
+    with_offset(answer, |offset| item.logical(offset))
 }
 
 fn with_offset(mut answer: Command, change: impl FnOnce(i64) -> i64) -> Command {
-    let offset = answer.fields.get("offset").and_then(|text| text.parse().ok());
-    if let Some(offset) = offset {
+    if let Some(offset) = number(&answer, "offset") {
         answer.fields.set("offset", change(offset).to_string());
     }
     answer
