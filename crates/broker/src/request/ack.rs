@@ -99,11 +99,7 @@ fn check_queue(
     topic: &str,
     queue: i32,
 ) -> Result<Arc<Topic>, RequestError> {
-    let found = broker
-        .tables
-        .topics
-        .get(topic)
-        .ok_or_else(|| RequestError::NoTopicToPull(names::shown(topic)))?;
+    let found = broker.consumed_topic(topic)?;
     let queues = found.config.read_queue_nums.get();
     if queue < 0 || queue >= queues {
         let (topic, peer) = (topic.to_owned(), peer.remote_addr());

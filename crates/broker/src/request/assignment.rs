@@ -173,12 +173,7 @@ pub(crate) fn set_mode(call: &RequestContext<'_>, request: Command) -> HandlerRe
     if !broker.tables.topics.contains(&mode.topic) {
         return Err(RequestError::NoTopic(mode.topic));
     }
-    if broker
-        .tables
-        .groups
-        .find(&mode.consumer_group, broker.settings.auto_create_groups(), now)
-        .is_none()
-    {
+    if broker.find_group(&mode.consumer_group, now).is_none() {
         return Err(RequestError::NoGroupForMode);
     }
     broker.tables.modes.set(mode);

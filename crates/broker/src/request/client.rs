@@ -69,7 +69,7 @@ pub(crate) fn heartbeat(call: &RequestContext<'_>, request: Command) -> HandlerO
 fn needs_disk(broker: &Broker, consumer: &ConsumerData, is_short: bool) -> bool {
     let group = consumer.group_name.as_str();
     match broker.tables.groups.get(group) {
-        None => broker.tables.groups.would_create(group, broker.settings.auto_create_groups()),
+        None => broker.would_create_group(group),
         Some(config) => retry_topic_wanted(broker, consumer, &config, is_short).is_some(),
     }
 }

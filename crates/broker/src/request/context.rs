@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+use skua_protocol::body::SubscriptionGroupConfig;
 use skua_protocol::service::{Peer, ServiceOutcome};
-use skua_protocol::{Command, Millis, RequestCode};
+use skua_protocol::{Command, Millis, RequestCode, names};
 
 use crate::broker::Broker;
 use crate::error::RequestError;
+use crate::topic_table::Topic;
 
 /// A handler's answer, or the reason why there is none.
 pub(crate) type HandlerResult = Result<Command, RequestError>;
@@ -38,6 +40,30 @@ impl RequestContext<'_> {
     ) -> ServiceOutcome {
         let broker = self.broker.clone();
         ServiceOutcome::Blocking(Box::new(move || reply(rest(&broker))))
+    }
+}
+
+impl Broker {
+    /// The group. Creates it if it does not exist and its first use may create it.
+    pub(super) fn find_group(
+        &self,
+        group: &str,
+        now: Millis,
+    ) -> Option<Arc<SubscriptionGroupConfig>> {
+        self.tables.groups.find(group, self.settings.auto_create_groups(), now)
+    }
+
+    /// Whether [`find_group`](Self::find_group) would create the group.
+    pub(super) fn would_create_group(&self, group: &str) -> bool {
+        self.tables.groups.would_create(group, self.settings.auto_create_groups())
+    }
+
+    /// The topic that a consumer names.
+    pub(super) fn consumed_topic(&self, topic: &str) -> Result<Arc<Topic>, RequestError> {
+        self.tables
+            .topics
+            .get(topic)
+            .ok_or_else(|| RequestError::NoTopicToPull(names::shown(topic)))
     }
 }
 

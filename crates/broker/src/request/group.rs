@@ -46,7 +46,7 @@ fn update_all(call: &RequestContext<'_>, configs: Vec<SubscriptionGroupConfig>) 
 pub(crate) fn get(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let RequestContext { broker, now, .. } = *call;
     let header: GetSubscriptionGroupConfig = request.header()?;
-    match broker.tables.groups.find(&header.group, broker.settings.auto_create_groups(), now) {
+    match broker.find_group(&header.group, now) {
         Some(config) => Ok(Command::success().with_body(json::to_vec(&*config))),
         None => Err(RequestError::NoGroupConfig(header.group.to_string())),
     }

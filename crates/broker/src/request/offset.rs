@@ -273,13 +273,12 @@ pub(crate) fn clone_group(call: &RequestContext<'_>, request: Command) -> Handle
         if offsets.is_empty() {
             continue;
         }
-        let auto = broker.settings.auto_create_groups();
-        if !broker.tables.groups.contains(to) && !broker.tables.groups.would_create(to, auto) {
+        if !broker.tables.groups.contains(to) && !broker.would_create_group(to) {
             return Err(RequestError::NoGroupToCommit(to.to_owned()));
         }
         let queues = offsets.iter().map(|(queue, _)| *queue);
         broker.tables.offsets.make_room(to, &topic, queues, || peer.holder())?;
-        broker.tables.groups.find(to, auto, now);
+        broker.find_group(to, now);
         broker.tables.offsets.clone_group(from, to, &topic);
     }
     broker.scheduler().wake_to_save_offsets(now);

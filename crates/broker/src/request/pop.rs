@@ -89,11 +89,7 @@ pub(crate) fn pop(call: &RequestContext<'_>, request: Command) -> HandlerOutcome
     if let Err(error) = call.check_master() {
         return Ok(refuse(&error));
     }
-    if broker
-        .tables
-        .groups
-        .would_create(&header.consumer_group, broker.settings.auto_create_groups())
-    {
+    if broker.would_create_group(&header.consumer_group) {
         let (broker, peer) = (broker.clone(), peer.clone());
         return Ok(ServiceOutcome::Blocking(Box::new(move || {
             start(&broker, &peer, &header, now, true)
@@ -189,11 +185,7 @@ pub(crate) fn check_topic_and_group(
     GroupQueue { topic, group, queue }: GroupQueue<&str>,
     now: Millis,
 ) -> Result<(Arc<Topic>, Arc<SubscriptionGroupConfig>), RequestError> {
-    let found = broker
-        .tables
-        .topics
-        .get(topic)
-        .ok_or_else(|| RequestError::NoTopicToPull(names::shown(topic)))?;
+    let found = broker.consumed_topic(topic)?;
     if !found.config.is_readable() {
         return Err(RequestError::TopicNotPeekable(topic.to_owned()));
     }
@@ -203,9 +195,7 @@ pub(crate) fn check_topic_and_group(
         return Err(RequestError::PullQueue { queue, topic, queues, peer });
     }
     let config = broker
-        .tables
-        .groups
-        .find(group, broker.settings.auto_create_groups(), now)
+        .find_group(group, now)
         .ok_or_else(|| RequestError::NoGroupToPull(names::shown(group)))?;
     if !config.consume_enable {
         return Err(RequestError::GroupNotReadable(group.to_owned()));

@@ -85,11 +85,7 @@ pub(crate) fn pull(call: &RequestContext<'_>, request: Command) -> ServiceOutcom
         return forward::serve(call, request);
     }
     let user = RetryUser::of(broker, &request, &header.topic, || sender(&**peer, &request));
-    if broker
-        .tables
-        .groups
-        .would_create(&header.consumer_group, broker.settings.auto_create_groups())
-    {
+    if broker.would_create_group(&header.consumer_group) {
         let (broker, peer) = (broker.clone(), peer.clone());
         return ServiceOutcome::Blocking(Box::new(move || {
             start(&broker, &peer, code, &header, user, now, true)
@@ -231,18 +227,12 @@ fn check(
     }
     let name = &*header.consumer_group;
     let group = broker
-        .tables
-        .groups
-        .find(name, broker.settings.auto_create_groups(), now)
+        .find_group(name, now)
         .ok_or_else(|| RequestError::NoGroupToPull(names::shown(name)))?;
     if !group.consume_enable {
         return Err(RequestError::GroupNotReadable(name.to_owned()));
     }
-    let topic = broker
-        .tables
-        .topics
-        .get(&header.topic)
-        .ok_or_else(|| RequestError::NoTopicToPull(names::shown(&header.topic)))?;
+    let topic = broker.consumed_topic(&header.topic)?;
     if !topic.config.is_readable() {
         return Err(RequestError::TopicNotReadable(header.topic.to_string()));
     }

@@ -455,11 +455,10 @@ impl SendRequest<'_> {
         // The retry topics of pop add `+` and the topic to the group's name.
         let group = group.split('+').next().unwrap_or(group);
         let broker = self.broker;
-        let auto = broker.settings.auto_create_groups();
-        if broker.tables.groups.would_create(group, auto) && self.on_connection {
+        if broker.would_create_group(group) && self.on_connection {
             return Err(SendAbort::NeedsDisk);
         }
-        let Some(config) = broker.tables.groups.find(group, auto, self.now) else {
+        let Some(config) = broker.find_group(group, self.now) else {
             return Err(RequestError::NoGroupToSend(group.to_owned()).into());
         };
         let limit =

@@ -25,8 +25,7 @@ pub(crate) fn send_back(call: &RequestContext<'_>, request: Command) -> HandlerR
     let RequestContext { broker, peer, now, .. } = *call;
     let header: ConsumerSendMsgBack = request.header()?;
     let group = &*header.group;
-    let Some(config) = broker.tables.groups.find(group, broker.settings.auto_create_groups(), now)
-    else {
+    let Some(config) = broker.find_group(group, now) else {
         return Err(RequestError::NoGroupToSend(group.to_owned()));
     };
     if !broker.may_write() {

@@ -33,8 +33,7 @@ fn parent(broker: &Broker, topic: &str) -> Result<Arc<Topic>, RequestError> {
 }
 
 fn group(broker: &Broker, name: &str) -> Result<Arc<SubscriptionGroupConfig>, RequestError> {
-    let auto = broker.settings.auto_create_groups();
-    let found = broker.tables.groups.find(name, auto, broker.clock.now());
+    let found = broker.find_group(name, broker.clock.now());
     found.ok_or_else(|| RequestError::NoLiteGroup(names::shown(name)))
 }
 

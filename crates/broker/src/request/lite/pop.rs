@@ -161,9 +161,7 @@ fn check(
     }
     let group = &*header.consumer_group;
     let config = broker
-        .tables
-        .groups
-        .find(group, broker.settings.auto_create_groups(), now)
+        .find_group(group, now)
         .ok_or_else(|| RequestError::NoGroupToPop(names::shown(group)))?;
     if !config.consume_enable {
         return Err(RequestError::GroupNotReadable(group.to_owned()));
