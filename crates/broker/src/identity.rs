@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU16, Ordering};
 
 use skua_protocol::Millis;
+use skua_protocol::body::MessageQueue;
 use skua_protocol::message_id::{MessageId, UniqueIdSource};
 
 pub(crate) struct BrokerIdentity {
@@ -23,6 +24,11 @@ pub(crate) struct BrokerIdentity {
 }
 
 impl BrokerIdentity {
+    /// A queue of this broker, as clients name it.
+    pub(crate) fn queue(&self, topic: &str, queue_id: i32) -> MessageQueue {
+        MessageQueue { broker_name: self.name.clone(), queue_id, topic: topic.to_owned() }
+    }
+
     /// An id for a message whose sender gave none. Like Java, this counts from the start of the
     /// month, so that mqadmin can tell the day. The month is that of UTC.
     pub(crate) fn unique_id(&self, now: Millis) -> MessageId {

@@ -23,7 +23,7 @@ pub(crate) fn query(call: &RequestContext<'_>, request: Command) -> HandlerOutco
     Ok(ServiceOutcome::Later(Box::pin(async move {
         // If no name server knows the topic, use only this broker's queues.
         let queues = match route.await {
-            Some(route) => queues_of(&asked.topic, &route),
+            Some(route) => Some(queues_of(&asked.topic, &route)),
             None => own_queues(&broker, &asked.topic),
         };
         let mode = mode_of(&broker, &asked);
@@ -44,7 +44,7 @@ pub(crate) fn query(call: &RequestContext<'_>, request: Command) -> HandlerOutco
 const QUEUES_OF_ROUTE_MAX: usize = 65_536;
 
 /// A topic's readable queues on all brokers.
-fn queues_of(topic: &str, route: &RouteData) -> Option<BTreeSet<MessageQueue>> {
+fn queues_of(topic: &str, route: &RouteData) -> BTreeSet<MessageQueue> {
     let readable = route.queue_datas.iter().filter(|data| data.perm & PERM_READ != 0);
     let queues = readable.flat_map(|data| {
         (0..data.read_queue_nums.get()).map(|queue_id| MessageQueue {
@@ -53,17 +53,13 @@ fn queues_of(topic: &str, route: &RouteData) -> Option<BTreeSet<MessageQueue>> {
             topic: topic.to_owned(),
         })
     });
-    Some(queues.take(QUEUES_OF_ROUTE_MAX).collect())
+    queues.take(QUEUES_OF_ROUTE_MAX).collect()
 }
 
 fn own_queues(broker: &Broker, topic: &str) -> Option<BTreeSet<MessageQueue>> {
     let found = broker.tables.topics.get(topic)?;
-    let queues = (0..found.config.read_queue_nums.get()).map(|queue_id| MessageQueue {
-        broker_name: broker.identity.name.clone(),
-        queue_id,
-        topic: topic.to_owned(),
-    });
-    Some(queues.collect())
+    let queues = 0..found.config.read_queue_nums.get();
+    Some(queues.map(|queue_id| broker.identity.queue(topic, queue_id)).collect())
 }
 
 fn mode_of(broker: &Broker, asked: &QueryAssignmentBody) -> MessageRequestModeConfig {

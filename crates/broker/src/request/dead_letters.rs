@@ -1,7 +1,7 @@
 //! An operator skips a message, which becomes a dead letter (770040), or marks dead letters as handled
 //! (770041).
 
-use skua_protocol::body::{ConsumeType, MessageQueue, ResetOffsets};
+use skua_protocol::body::{ConsumeType, ResetOffsets};
 use skua_protocol::properties::{self, PropertiesEditor};
 use skua_protocol::record::{FLAG_INNER_BATCH, NewRecord, Record};
 use skua_protocol::request::{MarkDeadLetters, SkipMessage};
@@ -117,8 +117,7 @@ fn tell_push_consumers(broker: &Broker, key: GroupQueue<&str>, next: i64, now: M
     let Some(connected) = connected.filter(|it| it.consume_type == ConsumeType::Passively) else {
         return;
     };
-    let broker_name = broker.identity.name.clone();
-    let queue = MessageQueue { broker_name, queue_id, topic: topic.to_owned() };
+    let queue = broker.identity.queue(topic, queue_id);
     // The notice pauses a Java consumer for some seconds, so others do not get it if the owner is known.
     let owner = broker.tables.locks.holder_of(group, &queue, broker.clock.monotonic(now));
     let mut table = ResetOffsets::default();

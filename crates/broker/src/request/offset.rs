@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use skua_protocol::body::{CorrectionOffsets, MessageQueue, ResetOffsets};
+use skua_protocol::body::{CorrectionOffsets, ResetOffsets};
 use skua_protocol::request::{
     CloneGroupOffset, GetEarliestMsgStoreTime, GetEarliestMsgStoreTimeResponse, GetMaxOffset,
     GetMaxOffsetResponse, GetMinOffset, GetMinOffsetResponse, InvokeBrokerToResetOffset,
@@ -238,9 +238,7 @@ pub(crate) fn reset(call: &RequestContext<'_>, request: Command) -> HandlerResul
     }
     for (queue_id, offset) in targets {
         broker.tables.offsets.reset(GroupQueue { topic, group, queue: queue_id }, offset);
-        let broker_name = broker.identity.name.clone();
-        let queue = MessageQueue { broker_name, queue_id, topic: topic.to_owned() };
-        body.offset_table.insert(queue, offset);
+        body.offset_table.insert(broker.identity.queue(topic, queue_id), offset);
     }
     broker.pops().mark_pops(ResumeMarker { topic, group: Some(group), queue: marked }, now)?;
     drop(guards);

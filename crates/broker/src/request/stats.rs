@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use skua_protocol::body::{
-    BrokerConsumeStats, ConsumeOffset, ConsumeStats, ConsumeTimeSpans, MessageQueue, QueueTimeSpan,
-    TopicOffset, TopicStats,
+    BrokerConsumeStats, ConsumeOffset, ConsumeStats, ConsumeTimeSpans, QueueTimeSpan, TopicOffset,
+    TopicStats,
 };
 use skua_protocol::request::{
     GetBrokerConsumeStats, GetConsumeStats, GetTopicStatsInfo, QueryConsumeTimeSpan,
@@ -37,7 +37,6 @@ fn topic_offsets(
         return Err(RequestError::NoTopic(header.topic.to_string()));
     };
     let config = &topic.config;
-    let broker_name = broker.identity.name.clone();
     let mut stats = TopicStats {
         topic_put_tps: topic.stats.put_nums.per_second(broker.counters.tick()),
         ..TopicStats::default()
@@ -52,12 +51,7 @@ fn topic_offsets(
             max_offset,
             min_offset: min.unwrap_or_else(|| min_of(broker, &config.topic_name, queue_id)),
         };
-        let queue = MessageQueue {
-            broker_name: broker_name.clone(),
-            queue_id,
-            topic: config.topic_name.clone(),
-        };
-        stats.offset_table.insert(queue, offset);
+        stats.offset_table.insert(broker.identity.queue(&config.topic_name, queue_id), offset);
     }
     Ok(Command::success().with_body(stats.to_json()))
 }
@@ -162,9 +156,7 @@ fn add_consumed(
                 .unwrap_or(0),
             pull_offset: pulled.max(consumer_offset),
         };
-        let broker_name = broker.identity.name.clone();
-        let queue = MessageQueue { broker_name, queue_id, topic: name.clone() };
-        stats.offset_table.insert(queue, offset);
+        stats.offset_table.insert(broker.identity.queue(name, queue_id), offset);
     }
     Ok(())
 }
@@ -259,11 +251,7 @@ fn time_spans(
         let consume_time_stamp = if consumed > 0 { time(consumed - 1) } else { min_time_stamp };
         let text = |time| Some(broker.runtime.local_text(Millis(time)));
         spans.consume_time_span_set.push(QueueTimeSpan {
-            message_queue: MessageQueue {
-                broker_name: broker.identity.name.clone(),
-                queue_id,
-                topic: name.to_owned(),
-            },
+            message_queue: broker.identity.queue(name, queue_id),
             min_time_stamp,
             min_time_stamp_str: text(min_time_stamp),
             max_time_stamp,

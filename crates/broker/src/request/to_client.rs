@@ -115,12 +115,9 @@ pub(crate) fn reset_offsets(
             -1 => start_at_end(broker, topic, queue_id)?,
             time => start_at_time(broker, topic, queue_id, Millis(time), BoundaryType::Lower)??,
         };
-        let broker_name = broker.identity.name.clone();
-        let queue = MessageQueue { broker_name, queue_id, topic: topic.to_owned() };
         // Without force, offsets only go back.
-        table
-            .offset_table
-            .insert(queue, if header.is_force { target } else { target.min(consumed) });
+        let offset = if header.is_force { target } else { target.min(consumed) };
+        table.offset_table.insert(broker.identity.queue(topic, queue_id), offset);
     }
     let members = broker.consumers.get(group).map(|group| group.members.all());
     let members = members.unwrap_or_default();

@@ -1,7 +1,7 @@
 //! A group's faults as the tools see them, and their cures.
 
 use skua_protocol::body::{
-    AuditEntry, DeadLetters, GroupSummary, LockBatch, SubscriptionData, TopicConfig,
+    AuditEntry, DeadLetters, GroupSummary, LockBatch, MessageQueue, SubscriptionData, TopicConfig,
 };
 use skua_protocol::request::{GetChanges, GetSumsOfGroup, LockBatchMq, PopMessage};
 use skua_protocol::{RequestCode, ResponseCode, json};
