@@ -9,7 +9,7 @@ use skua_protocol::body::{AclInfo, UserInfo};
 use skua_protocol::names::AUTHORIZATION_ENABLED_FIELD;
 use skua_protocol::request::{
     AuthCreateAcl, AuthCreateUser, AuthDeleteAcl, AuthDeleteUser, AuthGetAcl, AuthGetUser,
-    AuthListAcl, AuthListUser, AuthUpdateAcl, AuthUpdateUser,
+    AuthListAcl, AuthListUser, AuthUpdateUser,
 };
 use skua_protocol::{Command, json};
 
@@ -121,18 +121,11 @@ pub(crate) fn list_users(call: &RequestContext<'_>, request: Command) -> Handler
     Ok(list(&found))
 }
 
-pub(crate) fn create_acl(call: &RequestContext<'_>, request: Command) -> HandlerResult {
+/// Creates or updates rules. Both requests have the same header and the same effect.
+pub(crate) fn put_acl(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let header: AuthCreateAcl = request.header()?;
-    put_acl(call, header.subject.as_deref(), &request)
-}
-
-pub(crate) fn update_acl(call: &RequestContext<'_>, request: Command) -> HandlerResult {
-    let header: AuthUpdateAcl = request.header()?;
-    put_acl(call, header.subject.as_deref(), &request)
-}
-
-fn put_acl(call: &RequestContext<'_>, subject: Option<&str>, request: &Command) -> HandlerResult {
-    let acl: AclInfo = body(request)?;
+    let subject = header.subject.as_deref();
+    let acl: AclInfo = body(&request)?;
     let user = AclTable::user_of_rules(subject, Some(&acl)).unwrap_or_default();
     change(call, user, |acl_table| acl_table.put_acl(subject, &acl))
 }

@@ -220,8 +220,8 @@ table! {
     AuthCreateUser => auth::create_user, Blocking, Master, Tables, Counted [User];
     AuthUpdateUser => auth::update_user, Blocking, Master, Tables, Counted [User];
     AuthDeleteUser => auth::delete_user, Blocking, Master, Tables, Counted [User];
-    AuthCreateAcl => auth::create_acl, Blocking, Master, Tables, Counted [Rules];
-    AuthUpdateAcl => auth::update_acl, Blocking, Master, Tables, Counted [Rules];
+    AuthCreateAcl => auth::put_acl, Blocking, Master, Tables, Counted [Rules];
+    AuthUpdateAcl => auth::put_acl, Blocking, Master, Tables, Counted [Rules];
     AuthDeleteAcl => auth::delete_acl, Blocking, Master, Tables, Counted [Rules];
     AuthGetUser => auth::get_user, Inline, Anyone, Nothing, Counted;
     AuthListUser => auth::list_users, Inline, Anyone, Nothing, Counted;

@@ -15,7 +15,7 @@ use skua_protocol::{Command, Millis, json};
 use skua_store::BoundaryType;
 
 use super::bounds::{start_at_end, start_at_time};
-use super::context::{HandlerOutcome, HandlerResult, RequestContext, reply};
+use super::context::{HandlerOutcome, HandlerResult, RequestContext};
 use crate::broker::Broker;
 use crate::broker::denied::open_message;
 use crate::client::GroupMember;
@@ -34,12 +34,7 @@ const STATUS_TIMEOUT_MS: u64 = 5_000;
 /// Asks a consumer for its own state.
 pub(crate) fn running_info(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
     let header: GetConsumerRunningInfo = request.header()?;
-    Ok(call_client(
-        call.broker,
-        &header.consumer_group,
-        &header.client_id,
-        Command::request(&header),
-    ))
+    call_client(call.broker, &header.consumer_group, &header.client_id, Command::request(&header))
 }
 
 /// Lets a consumer consume one stored message now, and returns the result. Reads the disk.
@@ -62,25 +57,21 @@ pub(crate) fn consume_directly(call: &RequestContext<'_>, request: Command) -> H
     if let Some(config) = config {
         header.group_sys_flag = Some(config.group_sys_flag);
     }
-    Ok(call_client(broker, &group, &client, Command::request(&header).with_body(body)))
+    call_client(broker, &group, &client, Command::request(&header).with_body(body))
 }
 
 /// Sends a request to one client of a group, and returns its answer. `onward` must be a new
 /// request, because the client must not get the sender's signature, which it could use itself.
-fn call_client(broker: &Broker, group: &str, client: &str, onward: Command) -> ServiceOutcome {
+fn call_client(broker: &Broker, group: &str, client: &str, onward: Command) -> HandlerOutcome {
     let found = broker.consumers.get(group).and_then(|group| group.member(client));
     let (group, client) = (group.to_owned(), client.to_owned());
-    let Some(member) = found else {
-        return reply(Err(RequestError::ClientOffline { group, client }));
-    };
+    let Some(member) = found else { return Err(RequestError::ClientOffline { group, client }) };
     if member.version < VERSION_WITH_RUNNING_INFO {
-        let version = member.version;
-        return reply(Err(RequestError::ClientTooOld { client, version }));
+        return Err(RequestError::ClientTooOld { client, version: member.version });
     }
     let answer = member.peer.call(onward, CALL_TIMEOUT_MS);
-    ServiceOutcome::Later(Box::pin(async move {
+    Ok(ServiceOutcome::Later(Box::pin(async move {
         answer.await.unwrap_or_else(|cause| {
-            let (group, client) = (group.clone(), client.clone());
             let error = match cause {
                 PeerError::Timeout(_) => RequestError::ClientTimeout { group, client, cause },
                 PeerError::Closed | PeerError::Full { .. } => {
@@ -89,7 +80,7 @@ fn call_client(broker: &Broker, group: &str, client: &str, onward: Command) -> S
             };
             error.answer()
         })
-    }))
+    })))
 }
 
 /// Sends new offsets to the connected clients of a group, if the broker does not store resets

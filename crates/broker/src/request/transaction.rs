@@ -8,10 +8,9 @@ use skua_protocol::request::{
     EndTransaction, ResumeCheckHalfMessage, TRANSACTION_COMMIT, TRANSACTION_ROLLBACK,
     TRANSACTION_UNKNOWN,
 };
-use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis, PhysicalOffset, properties};
 
-use super::context::{HandlerResult, RequestContext, reply};
+use super::context::{HandlerOutcome, HandlerResult, RequestContext, reply};
 use crate::broker::Broker;
 use crate::broker::denied::{open_message, open_record};
 use crate::broker::transactions::{
@@ -31,11 +30,7 @@ struct EndRequest {
 
 /// Ends a transaction, by the producer's own decision or after the broker has asked. This does not
 /// read the disk if the half message is new.
-pub(crate) fn end(call: &RequestContext<'_>, request: Command) -> ServiceOutcome {
-    settle(call, request).unwrap_or_else(|error| reply(Err(error)))
-}
-
-fn settle(call: &RequestContext<'_>, request: Command) -> Result<ServiceOutcome, RequestError> {
+pub(crate) fn end(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
     let RequestContext { broker, peer, now, .. } = *call;
     let Some(asked) = checked(call, &request)? else {
         // Java gives no answer at all. The producer is asked again later.
