@@ -18,6 +18,7 @@ use super::bounds::{
     start_at_time,
 };
 use super::context::{HandlerOutcome, HandlerResult, RequestContext, reply};
+use super::stats::keep_subscribed;
 use super::{start_offsets, to_client};
 use crate::broker::messages::MessageReader;
 use crate::consumer_offsets::RESPONSE_LEN_MAX;
@@ -252,23 +253,17 @@ pub(crate) fn clone_group(call: &RequestContext<'_>, request: Command) -> Handle
     let header: CloneGroupOffset = request.header()?;
     let (from, to) = (&*header.src_group, &*header.dest_group);
     broker.pops().finish_recovery(now);
-    let topics = match header.topic {
+    let mut topics = match header.topic {
         Some(topic) if !topic.is_empty() => [topic.to_string()].into(),
         _ => broker.tables.offsets.topics_of(from),
     };
+    // Java: for a connected group, only topics that it subscribes to.
+    if header.offline != Some(true) {
+        keep_subscribed(broker, from, &mut topics, now);
+    }
     for topic in topics {
-        // Java: for a connected group, only topics that it subscribes to.
-        let connected = broker.consumers.get(from);
-        let passed_over = header.offline != Some(true)
-            && connected.is_some_and(|group| {
-                !group.subscriptions.is_empty()
-                    && broker.clients().subscription_data(from, &topic, now).is_none()
-            });
-        if passed_over || !broker.tables.topics.contains(&topic) {
-            continue;
-        }
         let offsets = broker.tables.offsets.committed_queues(from, &topic);
-        if offsets.is_empty() {
+        if offsets.is_empty() || !broker.tables.topics.contains(&topic) {
             continue;
         }
         if !broker.tables.groups.contains(to) && !broker.would_create_group(to) {
