@@ -15,6 +15,9 @@ use skua_protocol::quota::{QuotaOwner, QuotaUsage, evict, room};
 use skua_protocol::service::{ConnectionId, Peer};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, QueueId, TopicQueue};
+use tokio::sync::oneshot::Sender;
+
+use crate::filter::MessageFilter;
 
 const SHARD_COUNT: usize = 32;
 
@@ -50,47 +53,52 @@ impl PollOwner {
     }
 }
 
-/// A parked pull, as the table sees it.
-pub(crate) trait LongPoll {
-    /// Whether the pull may want a message with this tag hash. A wrong yes does no harm. `record`
-    /// returns the message if it can still be read.
-    fn wants(&self, tags_code: i64, record: &dyn Fn() -> Option<Bytes>) -> bool;
-    /// Lets the pull go on.
-    fn wake(self, why: WakeReason);
+/// A pull, pop or notification that waits for a message.
+pub(crate) struct SuspendedRequest {
+    pub filter: MessageFilter,
+    pub sender: Sender<WakeReason>,
+}
+
+impl SuspendedRequest {
+    /// Lets the request go on.
+    pub(crate) fn wake(self, why: WakeReason) {
+        let _ = self.sender.send(why);
+    }
 }
 
 /// Identifies a parked pull.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct LongPollId {
     deadline: Millis,
     id: u64,
     shard: usize,
 }
 
-struct SuspendedPull<W> {
+struct SuspendedPull {
     ticket: LongPollId,
     by: PollOwner,
     from: i64,
-    wanted: W,
+    wanted: SuspendedRequest,
 }
 
-struct LongPollShard<W> {
+#[derive(Default)]
+struct LongPollShard {
     /// The pulls of a queue are in the order of their ids.
-    topics: HashMap<Arc<str>, HashMap<QueueId, Vec<SuspendedPull<W>>>>,
+    topics: HashMap<Arc<str>, HashMap<QueueId, Vec<SuspendedPull>>>,
     /// The queue of each ticket, by deadline.
     tickets: BTreeMap<LongPollId, TopicQueue<Arc<str>>>,
     connections: PollsByConnection<LongPollId>,
     next_id: u64,
 }
 
-impl<W> LongPollShard<W> {
+impl LongPollShard {
     /// Removes the pulls of a queue for which `leaves` returns true.
     fn drain(
         &mut self,
         topic: &str,
         queue: QueueId,
-        leaves: impl FnMut(&mut SuspendedPull<W>) -> bool,
-        out: &mut Vec<W>,
+        leaves: impl FnMut(&mut SuspendedPull) -> bool,
+        out: &mut Vec<SuspendedRequest>,
     ) {
         let Some(queues) = self.topics.get_mut(topic) else { return };
         let Some(parked) = queues.get_mut(&queue) else { return };
@@ -109,13 +117,10 @@ impl<W> LongPollShard<W> {
 }
 
 /// Finds the waiting requests of a connection. `None` is in no entry, and sorts before all tickets.
+#[derive(Default)]
 pub(crate) struct PollsByConnection<T>(BTreeSet<(ConnectionId, Option<T>)>);
 
 impl<T: Copy + Ord> PollsByConnection<T> {
-    pub(crate) fn new() -> Self {
-        Self(BTreeSet::new())
-    }
-
     pub(crate) fn insert(&mut self, connection: ConnectionId, ticket: T) {
         self.0.insert((connection, Some(ticket)));
     }
@@ -131,25 +136,17 @@ impl<T: Copy + Ord> PollsByConnection<T> {
 }
 
 /// All parked pulls.
-pub(crate) struct LongPolls<W> {
-    shards: Box<[Mutex<LongPollShard<W>>]>,
+pub(crate) struct LongPolls {
+    shards: Box<[Mutex<LongPollShard>]>,
     hasher: RandomState,
     parked: AtomicUsize,
     parked_max: usize,
 }
 
-impl<W: LongPoll> LongPolls<W> {
+impl LongPolls {
     pub(crate) fn new(parked_max: usize) -> Self {
-        let shard = || {
-            Mutex::new(LongPollShard {
-                topics: HashMap::new(),
-                tickets: BTreeMap::new(),
-                connections: PollsByConnection::new(),
-                next_id: 0,
-            })
-        };
         Self {
-            shards: (0..SHARD_COUNT).map(|_| shard()).collect(),
+            shards: (0..SHARD_COUNT).map(|_| Mutex::default()).collect(),
             hasher: RandomState::new(),
             parked: AtomicUsize::new(0),
             parked_max,
@@ -168,18 +165,18 @@ impl<W: LongPoll> LongPolls<W> {
         self.hasher.hash_one(TopicQueue { topic, queue }) as usize % SHARD_COUNT
     }
 
-    /// Parks a pull until `deadline`. It waits for a message at `from` or after. Returns `wanted`
+    /// Parks a pull until `deadline`. It waits for a message at `from` or after. Returns `None`
     /// if the table is full.
     pub(crate) fn park(
         &self,
         position: PullPosition<'_>,
         by: PollOwner,
         deadline: Millis,
-        wanted: W,
-    ) -> Result<LongPollId, W> {
+        wanted: SuspendedRequest,
+    ) -> Option<LongPollId> {
         if self.parked.fetch_add(1, Ordering::SeqCst) >= self.parked_max && !self.make_room() {
             self.parked.fetch_sub(1, Ordering::SeqCst);
-            return Err(wanted);
+            return None;
         }
         let PullPosition { topic, queue, from } = position;
         let index = self.shard_of(topic, queue);
@@ -196,11 +193,11 @@ impl<W: LongPoll> LongPolls<W> {
         // A new message is seen by the caller's next look at the queue, or `arrived` for that
         // message sees the count above.
         fence(Ordering::SeqCst);
-        Ok(ticket)
+        Some(ticket)
     }
 
     /// Removes a parked pull and returns it; `None` if it was woken meanwhile.
-    pub(crate) fn take(&self, ticket: LongPollId) -> Option<W> {
+    pub(crate) fn take(&self, ticket: LongPollId) -> Option<SuspendedRequest> {
         let mut shard = lock(&self.shards[ticket.shard]);
         let TopicQueue { topic, queue } = shard.tickets.remove(&ticket)?;
         let queues = shard.topics.get_mut(&topic)?;
@@ -259,7 +256,7 @@ impl<W: LongPoll> LongPolls<W> {
         lock(&self.shards[self.shard_of(topic, queue)]).drain(
             topic,
             queue,
-            |parked| offset >= parked.from && parked.wanted.wants(tags_code, record),
+            |parked| offset >= parked.from && parked.wanted.filter.wants(tags_code, record),
             &mut out,
         );
         self.wake_all(out, WakeReason::Arrival);
@@ -307,7 +304,7 @@ impl<W: LongPoll> LongPolls<W> {
         self.drain_all(|_| true, WakeReason::Shutdown);
     }
 
-    fn drain_all(&self, leaves: impl Fn(&SuspendedPull<W>) -> bool, why: WakeReason) {
+    fn drain_all(&self, leaves: impl Fn(&SuspendedPull) -> bool, why: WakeReason) {
         for shard in &self.shards {
             let mut out = Vec::new();
             {
@@ -322,7 +319,7 @@ impl<W: LongPoll> LongPolls<W> {
     }
 
     /// Call this without the shard's lock, because waking may run the pull at once.
-    fn wake_all(&self, out: Vec<W>, why: WakeReason) {
+    fn wake_all(&self, out: Vec<SuspendedRequest>, why: WakeReason) {
         self.parked.fetch_sub(out.len(), Ordering::SeqCst);
         for wanted in out {
             wanted.wake(why);

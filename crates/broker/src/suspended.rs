@@ -5,38 +5,20 @@ use bytes::Bytes;
 use skua_protocol::Millis;
 use skua_protocol::service::ConnectionId;
 use skua_store::MessageArrival;
-use tokio::sync::oneshot::Sender;
 
 use crate::clock::{BrokerClock, earlier};
-use crate::filter::MessageFilter;
 use crate::group_queue::GroupQueue;
-use crate::long_poll::{LongPoll, LongPolls, SUSPENDED_PULLS_MAX, WakeReason};
+use crate::long_poll::{LongPolls, SUSPENDED_PULLS_MAX, WakeReason};
 use crate::pop::polls::{ANY_QUEUE_ID, PopLongPolls};
 
 /// The queue under which notifications wait in `lite_pops`, so that they take no wake-up from a pop.
 pub(crate) const LITE_NOTIFICATION_QUEUE_ID: i32 = 0;
 
-/// A pull, pop or notification that waits for a message.
-pub(crate) struct SuspendedRequest {
-    pub filter: MessageFilter,
-    pub sender: Sender<WakeReason>,
-}
-
-impl LongPoll for SuspendedRequest {
-    fn wants(&self, tags_code: i64, record: &dyn Fn() -> Option<Bytes>) -> bool {
-        self.filter.wants(tags_code, record)
-    }
-
-    fn wake(self, why: WakeReason) {
-        let _ = self.sender.send(why);
-    }
-}
-
 pub(crate) struct SuspendedRequests {
-    pub pulls: LongPolls<SuspendedRequest>,
-    pub pops: PopLongPolls<SuspendedRequest>,
-    pub notifications: PopLongPolls<SuspendedRequest>,
-    pub lite_pops: PopLongPolls<SuspendedRequest>,
+    pub pulls: LongPolls,
+    pub pops: PopLongPolls,
+    pub notifications: PopLongPolls,
+    pub lite_pops: PopLongPolls,
 }
 
 impl SuspendedRequests {

@@ -1,26 +1,7 @@
-use std::sync::{Arc, Mutex};
-
 use proptest::prelude::*;
+use tokio::sync::oneshot::{self, Receiver};
 
 use super::*;
-
-type Log = Arc<Mutex<Vec<(usize, WakeReason)>>>;
-
-struct Waiting {
-    name: usize,
-    tag: Option<i64>,
-    log: Log,
-}
-
-impl LongPoll for Waiting {
-    fn wants(&self, tags_code: i64, _: &dyn Fn() -> Option<Bytes>) -> bool {
-        self.tag.is_none_or(|tag| tag == tags_code)
-    }
-
-    fn wake(self, why: WakeReason) {
-        lock(&self.log).push((self.name, why));
-    }
-}
 
 /// Groups of a thousand connections share an address.
 fn waits(connection: u64) -> PollOwner {
@@ -29,23 +10,32 @@ fn waits(connection: u64) -> PollOwner {
 }
 
 struct Bench {
-    polls: LongPolls<Waiting>,
-    log: Log,
+    polls: LongPolls,
+    /// The pulls by their names, in the order in which they were parked.
+    parked: Mutex<Vec<(usize, Receiver<WakeReason>)>>,
 }
 
 impl Bench {
     fn new(parked_max: usize) -> Self {
-        Self { polls: LongPolls::new(parked_max), log: Log::default() }
+        Self { polls: LongPolls::new(parked_max), parked: Mutex::default() }
     }
 
-    fn park(&self, name: usize, from: i64, tag: Option<i64>, deadline: i64) -> Option<LongPollId> {
-        let wanted = Waiting { name, tag, log: self.log.clone() };
+    fn park(&self, name: usize, from: i64, tag: Option<i32>, deadline: i64) -> Option<LongPollId> {
+        let (sender, woken) = oneshot::channel();
+        lock(&self.parked).push((name, woken));
+        let filter = tag.map_or(MessageFilter::All, |tag| MessageFilter::Tags([tag].into()));
+        let wanted = SuspendedRequest { filter, sender };
         let position = PullPosition { topic: "T", queue: QueueId(0), from };
-        self.polls.park(position, waits(name as u64), Millis(deadline), wanted).ok()
+        self.polls.park(position, waits(name as u64), Millis(deadline), wanted)
     }
 
+    /// The pulls that were woken since the last call.
     fn woken(&self) -> Vec<(usize, WakeReason)> {
-        std::mem::take(&mut *lock(&self.log))
+        let mut parked = lock(&self.parked);
+        parked
+            .iter_mut()
+            .filter_map(|(name, woken)| Some((*name, woken.try_recv().ok()?)))
+            .collect()
     }
 }
 

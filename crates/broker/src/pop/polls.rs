@@ -17,32 +17,33 @@ use skua_protocol::sync::lock;
 
 use super::receipt::{retry_topic_v1, retry_topic_v2};
 use crate::group_queue::GroupQueue;
-use crate::long_poll::{LongPoll, PollOwner, PollsByConnection, WakeReason};
+use crate::long_poll::{PollOwner, PollsByConnection, SuspendedRequest, WakeReason};
 
 /// The queue id of polls that wait for all queues.
 pub(crate) const ANY_QUEUE_ID: i32 = -1;
 
 /// Identifies a parked poll.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct PopPollId {
     deadline: Millis,
     id: u64,
 }
 
-struct SuspendedPop<W> {
+struct SuspendedPop {
     ticket: PopPollId,
     by: PollOwner,
-    wanted: W,
+    wanted: SuspendedRequest,
 }
 
 /// The polls of one group for one topic, by queue id.
-type PollsByQueue<W> = BTreeMap<i32, VecDeque<SuspendedPop<W>>>;
+type PollsByQueue = BTreeMap<i32, VecDeque<SuspendedPop>>;
 
 /// The group of a poll, and the queue that it waits for.
 type PollKey = GroupQueue<Box<str>>;
 
-struct PopPollTable<W> {
-    topics: HashMap<Box<str>, HashMap<Box<str>, PollsByQueue<W>>>,
+#[derive(Default)]
+struct PopPollTable {
+    topics: HashMap<Box<str>, HashMap<Box<str>, PollsByQueue>>,
     /// The topic and the group of each retry topic that polls wait for.
     retries: HashMap<String, (Box<str>, Box<str>)>,
     tickets: BTreeMap<PopPollId, PollKey>,
@@ -59,28 +60,14 @@ pub(crate) struct PollLimits {
     pub queue: usize,
 }
 
-pub(crate) struct PopLongPolls<W> {
-    table: Mutex<PopPollTable<W>>,
+#[derive(Default)]
+pub(crate) struct PopLongPolls {
+    table: Mutex<PopPollTable>,
     parked: AtomicUsize,
 }
 
-impl<W> Default for PopLongPolls<W> {
-    fn default() -> Self {
-        Self {
-            table: Mutex::new(PopPollTable {
-                topics: HashMap::new(),
-                retries: HashMap::new(),
-                tickets: BTreeMap::new(),
-                connections: PollsByConnection::new(),
-                next_id: 0,
-            }),
-            parked: AtomicUsize::new(0),
-        }
-    }
-}
-
-impl<W> PopPollTable<W> {
-    fn queue_mut(&mut self, key: &PollKey) -> &mut VecDeque<SuspendedPop<W>> {
+impl PopPollTable {
+    fn queue_mut(&mut self, key: &PollKey) -> &mut VecDeque<SuspendedPop> {
         if !self.topics.contains_key(&key.topic) {
             self.topics.insert(key.topic.clone(), HashMap::new());
         }
@@ -100,8 +87,8 @@ impl<W> PopPollTable<W> {
     fn take_first(
         &mut self,
         GroupQueue { topic, group, queue }: GroupQueue<&str>,
-        leaves: impl Fn(&SuspendedPop<W>) -> bool,
-    ) -> Option<W> {
+        leaves: impl Fn(&SuspendedPop) -> bool,
+    ) -> Option<SuspendedRequest> {
         let groups = self.topics.get_mut(topic)?;
         let queues = groups.get_mut(group)?;
         let parked = queues.get_mut(&queue)?;
@@ -123,7 +110,7 @@ impl<W> PopPollTable<W> {
         Some(gone.wanted)
     }
 
-    fn take(&mut self, ticket: PopPollId) -> Option<W> {
+    fn take(&mut self, ticket: PopPollId) -> Option<SuspendedRequest> {
         let PollKey { topic, group, queue } = self.tickets.remove(&ticket)?;
         self.take_first(GroupQueue { topic: &topic, group: &group, queue }, |parked| {
             parked.ticket == ticket
@@ -131,13 +118,13 @@ impl<W> PopPollTable<W> {
     }
 
     /// Removes a poll that waits for all queues of a topic, else a poll for one of them.
-    fn take_any(&mut self, topic: &str, group: &str) -> Option<W> {
+    fn take_any(&mut self, topic: &str, group: &str) -> Option<SuspendedRequest> {
         let queue = *self.topics.get(topic)?.get(group)?.keys().next()?;
         self.take_first(GroupQueue { topic, group, queue }, |_| true)
     }
 }
 
-impl<W: LongPoll> PopLongPolls<W> {
+impl PopLongPolls {
     /// The number of polls of a group for a queue.
     pub(crate) fn parked_at(&self, GroupQueue { topic, group, queue }: GroupQueue<&str>) -> usize {
         let table = lock(&self.table);
@@ -145,27 +132,27 @@ impl<W: LongPoll> PopLongPolls<W> {
         queues.and_then(|queues| queues.get(&queue)).map_or(0, VecDeque::len)
     }
 
-    /// Parks a poll until `deadline`. Returns `wanted` if there is no room.
+    /// Parks a poll until `deadline`. Returns `None` if there is no room.
     pub(crate) fn park(
         &self,
         GroupQueue { topic, group, queue }: GroupQueue<&str>,
         by: PollOwner,
         deadline: Millis,
-        wanted: W,
+        wanted: SuspendedRequest,
         limits: PollLimits,
-    ) -> Result<PopPollId, W> {
+    ) -> Option<PopPollId> {
         if self.parked.load(Ordering::SeqCst) >= limits.all {
             self.make_room(limits.all);
         }
         let mut table = lock(&self.table);
         if table.tickets.len() >= limits.all {
-            return Err(wanted);
+            return None;
         }
         let key = PollKey { topic: topic.into(), group: group.into(), queue };
         let ticket = PopPollId { deadline, id: table.next_id };
         let parked = table.queue_mut(&key);
         if parked.len() > limits.queue {
-            return Err(wanted);
+            return None;
         }
         let connection = by.connection;
         parked.push_back(SuspendedPop { ticket, by, wanted });
@@ -177,7 +164,7 @@ impl<W: LongPoll> PopLongPolls<W> {
         // A new message is seen by the caller's next look at the queues, or `arrived` for that
         // message sees the count above.
         fence(Ordering::SeqCst);
-        Ok(ticket)
+        Some(ticket)
     }
 
     /// There is no room. Refuses some polls of the client with the most.
@@ -186,7 +173,7 @@ impl<W: LongPoll> PopLongPolls<W> {
             let table = lock(&self.table);
             let queues = table.topics.values().flat_map(HashMap::values);
             let parked = queues.flat_map(BTreeMap::values).flatten();
-            let part = |parked: &SuspendedPop<W>| QuotaUsage {
+            let part = |parked: &SuspendedPop| QuotaUsage {
                 holder: parked.by.holder.clone(),
                 amount: 1,
                 since: parked.ticket.id,
@@ -201,11 +188,11 @@ impl<W: LongPoll> PopLongPolls<W> {
     }
 
     /// Removes a parked poll and returns it; `None` if it was woken meanwhile.
-    pub(crate) fn take(&self, ticket: PopPollId) -> Option<W> {
+    pub(crate) fn take(&self, ticket: PopPollId) -> Option<SuspendedRequest> {
         self.with(|table| table.take(ticket))
     }
 
-    fn with<T>(&self, f: impl FnOnce(&mut PopPollTable<W>) -> T) -> T {
+    fn with<T>(&self, f: impl FnOnce(&mut PopPollTable) -> T) -> T {
         let mut table = lock(&self.table);
         let out = f(&mut table);
         self.parked.store(table.tickets.len(), Ordering::SeqCst);
@@ -234,7 +221,7 @@ impl<W: LongPoll> PopLongPolls<W> {
             let groups: Vec<Box<str>> = groups.keys().cloned().collect();
             let mut woken = Vec::new();
             for group in groups {
-                let wants = |parked: &SuspendedPop<W>| parked.wanted.wants(tags_code, record);
+                let wants = |parked: &SuspendedPop| parked.wanted.filter.wants(tags_code, record);
                 woken.extend(
                     table.take_first(
                         GroupQueue { topic, group: &group, queue: ANY_QUEUE_ID },
@@ -284,8 +271,8 @@ impl<W: LongPoll> PopLongPolls<W> {
         self.wake(|table| table.tickets.keys().copied().collect(), why);
     }
 
-    fn wake(&self, tickets: impl FnOnce(&PopPollTable<W>) -> Vec<PopPollId>, why: WakeReason) {
-        let woken: Vec<W> = self.with(|table| {
+    fn wake(&self, tickets: impl FnOnce(&PopPollTable) -> Vec<PopPollId>, why: WakeReason) {
+        let woken: Vec<SuspendedRequest> = self.with(|table| {
             tickets(table).into_iter().filter_map(|ticket| table.take(ticket)).collect()
         });
         woken.into_iter().for_each(|wanted| wanted.wake(why));

@@ -21,13 +21,12 @@ use crate::broker::Broker;
 use crate::error::{QueueUnavailable, RequestError};
 use crate::filter::{MessageFilter, SubscriptionTooLong};
 use crate::group_queue::GroupQueue;
-use crate::long_poll::{LongPoll, PollOwner, WakeReason};
+use crate::long_poll::{PollOwner, SuspendedRequest, WakeReason};
 use crate::pop::polls::{ANY_QUEUE_ID, PollLimits, PopLongPolls, PopPollId};
 use crate::pop::receipt::{retry_topic_v1, retry_topic_v2};
 use crate::pop::record::CHECK_POINT_MESSAGES_MAX;
 use crate::pop::{INVISIBLE_MS_MAX, PENDING_CHECK_POINTS_MAX};
 use crate::sql92::consumer_filters;
-use crate::suspended::SuspendedRequest;
 use crate::topic_table::Topic;
 use attempt::{PopAttempt, attempt};
 
@@ -311,16 +310,13 @@ fn first_attempt(
         None if attempt.busy => None,
         // Park before this function returns, so that the pop does not miss a message.
         Some(at) if at >= broker.clock.monotonic(now) => match park(broker, peer, &pop) {
-            Ok(parked) => Some(parked),
-            Err(PollingFull) => return ServiceOutcome::Reply(attempt.full()),
+            None => return ServiceOutcome::Reply(attempt.full()),
+            parked => parked,
         },
         _ => return ServiceOutcome::Reply(attempt.answer()),
     };
     ServiceOutcome::Later(Box::pin(wait(broker.clone(), peer.clone(), pop, attempt, parked)))
 }
-
-/// The limit of waiting pops is reached.
-struct PollingFull;
 
 fn limits(broker: &Broker) -> PollLimits {
     let settings = broker.settings();
@@ -333,7 +329,7 @@ fn limits(broker: &Broker) -> PollLimits {
 /// Parks a pop or notification in `polls`. Wakes it at once if `has_more` then returns true.
 pub(crate) fn park_in(
     broker: &Broker,
-    polls: &PopLongPolls<SuspendedRequest>,
+    polls: &PopLongPolls,
     peer: &Arc<dyn Peer>,
     key: GroupQueue<&str>,
     (deadline, filter): (Millis, MessageFilter),
@@ -341,7 +337,7 @@ pub(crate) fn park_in(
 ) -> Option<(PopPollId, Receiver<WakeReason>)> {
     let (sender, woken) = oneshot::channel();
     let waiter = SuspendedRequest { filter, sender };
-    let ticket = polls.park(key, PollOwner::of(&**peer), deadline, waiter, limits(broker)).ok()?;
+    let ticket = polls.park(key, PollOwner::of(&**peer), deadline, waiter, limits(broker))?;
     // A message may have arrived since the last attempt, or the broker may have begun to stop.
     if (broker.is_stopping() || has_more())
         && let Some(waiter) = polls.take(ticket)
@@ -352,11 +348,12 @@ pub(crate) fn park_in(
     Some((ticket, woken))
 }
 
+/// Returns `None` if the limit of waiting pops is reached.
 fn park(
     broker: &Broker,
     peer: &Arc<dyn Peer>,
     pop: &PopRequest,
-) -> Result<(PopPollId, Receiver<WakeReason>), PollingFull> {
+) -> Option<(PopPollId, Receiver<WakeReason>)> {
     let deadline = pop.deadline.unwrap_or_default();
     let wanted = (deadline, pop.filter.clone());
     let ordered = pop.ordered.then_some(&pop.attempt_id);
@@ -365,7 +362,6 @@ fn park(
             && has_messages(broker, pop.group_queue(), ordered, high_watermark_of)
     };
     park_in(broker, &broker.waiting.pops, peer, pop.group_queue(), wanted, has_more)
-        .ok_or(PollingFull)
 }
 
 /// A waiting pop. If its client gives up after the pop was woken, another pop is woken for the
@@ -460,11 +456,12 @@ async fn wait(
         if over {
             return last.answer();
         }
-        let deadline = pop.deadline.filter(|_| last.fetch.is_none());
-        parked = match deadline.map(|_| park(&broker, &peer, &pop)).transpose() {
-            Ok(parked) => parked,
-            Err(PollingFull) => return last.full(),
-        };
+        if pop.deadline.is_some() && last.fetch.is_none() {
+            parked = park(&broker, &peer, &pop);
+            if parked.is_none() {
+                return last.full();
+            }
+        }
     }
 }
 

@@ -33,11 +33,10 @@ use crate::error::{QueueUnavailable, RequestError};
 use crate::filter::{MessageFilter, SubscriptionTooLong};
 use crate::group_queue::GroupQueue;
 use crate::held::HoldReason;
-use crate::long_poll::{LongPoll, PollOwner, PullPosition, WakeReason};
+use crate::long_poll::{PollOwner, PullPosition, SuspendedRequest, WakeReason};
 use crate::replication::Wait;
 use crate::runtime::ScheduledTaskKind;
 use crate::stats::Traffic;
-use crate::suspended::SuspendedRequest;
 use crate::topic_table::Topic;
 use filter::{filter_of_group, filter_of_request};
 
@@ -504,7 +503,7 @@ fn park(
     let position = PullPosition { topic, queue: pull.queue, from: pull.from };
     let parked = SuspendedRequest { filter: pull.filter.clone(), sender };
     let polls = &broker.waiting.pulls;
-    let Ok(ticket) = polls.park(position, PollOwner::of(&**peer), deadline, parked) else {
+    let Some(ticket) = polls.park(position, PollOwner::of(&**peer), deadline, parked) else {
         let (parked, limit) = (polls.parked(), polls.parked_max());
         return refuse(&RequestError::TooManySuspended { parked, limit });
     };

@@ -1,29 +1,14 @@
-use std::sync::Arc;
+use tokio::sync::oneshot::{self, Receiver};
 
 use super::*;
+use crate::filter::MessageFilter;
 use crate::group_queue::GroupQueue;
-
-/// Notes who was woken. With a tag hash, it wants only messages with that hash.
-struct Sleeper {
-    name: &'static str,
-    tag: Option<i64>,
-    woken: Arc<Mutex<Vec<(&'static str, WakeReason)>>>,
-}
-
-impl LongPoll for Sleeper {
-    fn wants(&self, tags_code: i64, _record: &dyn Fn() -> Option<Bytes>) -> bool {
-        self.tag.is_none_or(|tag| tag == tags_code)
-    }
-
-    fn wake(self, why: WakeReason) {
-        lock(&self.woken).push((self.name, why));
-    }
-}
 
 #[derive(Default)]
 struct Scene {
-    polls: PopLongPolls<Sleeper>,
-    woken: Arc<Mutex<Vec<(&'static str, WakeReason)>>>,
+    polls: PopLongPolls,
+    /// The polls by their names, in the order in which they were parked.
+    parked: Mutex<Vec<(&'static str, Receiver<WakeReason>)>>,
 }
 
 const LIMITS: PollLimits = PollLimits { all: 4, queue: 1 };
@@ -33,19 +18,21 @@ impl Scene {
         self.park_for(name, key, deadline, None)
     }
 
+    /// With a tag hash, the poll wants only messages with that hash.
     fn park_for(
         &self,
         name: &'static str,
         (topic, group, queue): (&str, &str, i32),
         deadline: i64,
-        tag: Option<i64>,
+        tag: Option<i32>,
     ) -> Option<PopPollId> {
-        let sleeper = Sleeper { name, tag, woken: self.woken.clone() };
+        let (sender, woken) = oneshot::channel();
+        lock(&self.parked).push((name, woken));
+        let filter = tag.map_or(MessageFilter::All, |tag| MessageFilter::Tags([tag].into()));
+        let wanted = SuspendedRequest { filter, sender };
         let holder = skua_protocol::quota::QuotaOwner::at([10, 0, 0, 1].into());
         let by = PollOwner { connection: ConnectionId(1), holder };
-        self.polls
-            .park(GroupQueue { topic, group, queue }, by, Millis(deadline), sleeper, LIMITS)
-            .ok()
+        self.polls.park(GroupQueue { topic, group, queue }, by, Millis(deadline), wanted, LIMITS)
     }
 
     fn arrived(&self, topic: &str, queue: i32, tags_code: i64) {
@@ -53,7 +40,11 @@ impl Scene {
     }
 
     fn take_woken(&self) -> Vec<(&'static str, WakeReason)> {
-        std::mem::take(&mut *lock(&self.woken))
+        let mut parked = lock(&self.parked);
+        parked
+            .iter_mut()
+            .filter_map(|(name, woken)| Some((*name, woken.try_recv().ok()?)))
+            .collect()
     }
 }
 
@@ -106,7 +97,8 @@ fn deadlines_are_kept_and_limits_too() {
     assert_eq!(scene.take_woken(), [("first", WakeReason::Evicted)], "four polls wait");
     assert_eq!(scene.polls.run_due(Millis(10)), Some(Millis(30)));
     assert_eq!(scene.take_woken(), [("second", WakeReason::Timeout)]);
-    assert_eq!(scene.polls.take(fifth).map(|sleeper| sleeper.name), Some("fifth"));
+    scene.polls.take(fifth).expect("it waits").wake(WakeReason::Arrival);
+    assert_eq!(scene.take_woken(), [("fifth", WakeReason::Arrival)]);
     assert!(scene.polls.take(fifth).is_none() && scene.polls.take(first).is_none());
     scene.polls.closed(ConnectionId(2));
     assert_eq!(scene.take_woken(), []);
