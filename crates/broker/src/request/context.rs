@@ -8,6 +8,7 @@ use skua_protocol::{Command, Millis, RequestCode, names};
 
 use crate::broker::Broker;
 use crate::error::RequestError;
+use crate::stats::Traffic;
 use crate::topic_table::Topic;
 
 /// A handler's answer, or the reason why there is none.
@@ -64,6 +65,24 @@ impl Broker {
             .topics
             .get(topic)
             .ok_or_else(|| RequestError::NoTopicToPull(names::shown(topic)))
+    }
+
+    /// Counts the messages that a pull or a pop has got, for the statistics and for the rate limit.
+    pub(super) fn count_consumed(
+        &self,
+        topic: &Topic,
+        group: &str,
+        got: Traffic,
+        began: Millis,
+        now: Millis,
+    ) {
+        let messages = got.messages as u32;
+        self.counters.get(messages, now);
+        if messages > 0 {
+            self.stats().count_got(topic, group, got, began);
+            let most = self.settings().broker.max_messages_per_second_of_group;
+            self.limits.got(group, messages, most, now);
+        }
     }
 }
 

@@ -709,13 +709,8 @@ fn answer(broker: &Broker, pull: &PullRequest, found: &PullResult, now: Millis) 
     let topic = &pull.topic.config;
     let queue = pull.queue.0 as i32;
     broker.tables.offsets.note_pull(pull.group_queue().into(), found.next_offset);
-    broker.counters.get(found.count, now);
-    if found.count > 0 {
-        let got = Traffic { queue, messages: u64::from(found.count), bytes: found.bytes };
-        broker.stats().count_got(&pull.topic, &group.group_name, got, pull.began);
-        let most = broker.settings().broker.max_messages_per_second_of_group;
-        broker.limits.got(&group.group_name, found.count, most, now);
-    }
+    let got = Traffic { queue, messages: u64::from(found.count), bytes: found.bytes };
+    broker.count_consumed(&pull.topic, &group.group_name, got, pull.began, now);
 
     // A broker that forwards requests to the master serves consumers itself. A consumer with an old
     // route takes this broker for the master and would come straight back.

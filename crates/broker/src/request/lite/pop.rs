@@ -376,15 +376,9 @@ fn from_queue(
         broker.clock.wake_at(ScheduledTaskKind::Deliveries, Millis(at));
     }
     attempt.messages += offsets.len();
-    broker.counters.get(offsets.len() as u32, now);
-    let got = Traffic {
-        queue: LITE_QUEUE_ID,
-        messages: offsets.len() as u64,
-        bytes: read.body.len() as u64,
-    };
-    broker.stats().count_got(&pop.topic, group, got, now);
-    let most = broker.settings().broker.max_messages_per_second_of_group;
-    broker.limits.got(group, offsets.len() as u32, most, now);
+    let (messages, bytes) = (offsets.len() as u64, read.body.len() as u64);
+    let got = Traffic { queue: LITE_QUEUE_ID, messages, bytes };
+    broker.count_consumed(&pop.topic, group, got, now, now);
     attempt.bodies.push(read.body);
     true
 }

@@ -397,14 +397,10 @@ fn take(
     }
     attempt.texts.add(topic, queue, start, &offsets);
     attempt.messages += offsets.len();
-    broker.counters.get(offsets.len() as u32, now);
-    let messages = offsets.len() as u64;
-    let got = Traffic { queue, messages, bytes: read.body.len() as u64 };
+    let got = Traffic { queue, messages: offsets.len() as u64, bytes: read.body.len() as u64 };
     if let Some(topic) = broker.tables.topics.get(topic) {
-        broker.stats().count_got(&topic, group, got, now);
+        broker.count_consumed(&topic, group, got, now, now);
     }
-    let most = broker.settings().broker.max_messages_per_second_of_group;
-    broker.limits.got(group, offsets.len() as u32, most, now);
 
     let shows_retry_topic = broker.settings().broker.pop_response_return_actual_retry_topic;
     if shows_retry_topic || !topic.starts_with(RETRY_PREFIX) {
