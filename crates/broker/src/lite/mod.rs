@@ -26,8 +26,6 @@ use clients::LiteClients;
 const LITE_TOPIC_SEPARATOR: char = '$';
 /// The only queue id of a light queue.
 pub(crate) const LITE_QUEUE_ID: i32 = 0;
-/// The revive queue id in receipts of lite topics.
-pub(crate) const REVIVE_QUEUE_ID: i32 = 999;
 
 /// The light queue of a lite topic; `None` if either name is empty, or if the lite topic's name has
 /// a sign that would make it the name of other queues.

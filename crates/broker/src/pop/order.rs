@@ -261,7 +261,6 @@ impl ConsumerOrderInfos {
         &self,
         group_queue: GroupQueue<&str>,
         pop: &OrderedPop<'_>,
-        now: Millis,
     ) -> DeliveryCounts {
         let GroupQueue { topic, group, queue } = group_queue;
         let mut table = lock(&self.table);
@@ -293,7 +292,7 @@ impl ConsumerOrderInfos {
                 acked: 0,
                 // With 0, each later pop would use its own time, and would wake itself while it waits.
                 invisible_time: Some(pop.invisible_time.max(1)),
-                last_popped: now.0,
+                last_popped: pop.pop_time.0,
                 offsets: std::iter::once(first).chain(distances).collect(),
                 counts: Some(counts),
                 visible_at: None,

@@ -526,11 +526,7 @@ fn ordered_pops_keep_their_order_over_restarts() {
                         invisible_time,
                         offsets: &offsets,
                     };
-                    orders.popped(
-                        GroupQueue { topic: TOPIC, group: "g", queue: 0 },
-                        &pop,
-                        Millis(now),
-                    );
+                    orders.popped(GroupQueue { topic: TOPIC, group: "g", queue: 0 }, &pop);
                 }
                 6..=8 if !held.is_empty() => {
                     let (offset, pop_time) =
@@ -596,7 +592,7 @@ fn ordered_pops_keep_their_order_over_restarts() {
                 invisible_time: 1000,
                 offsets: &[committed],
             };
-            orders.popped(GroupQueue { topic: TOPIC, group: "g", queue: 0 }, &pop, Millis(now));
+            orders.popped(GroupQueue { topic: TOPIC, group: "g", queue: 0 }, &pop);
             assert_eq!(
                 orders.ack(GroupQueue { topic: TOPIC, group: "g", queue: 0 }, committed, now),
                 OrderedAckResult::Commit(committed + 1)

@@ -275,37 +275,36 @@ pub(crate) fn check_receipt(call: &RequestContext<'_>, request: Command) -> Hand
     Ok(Command::response(if holds { ResponseCode::Success } else { ResponseCode::NoMessage }))
 }
 
-pub(crate) fn change_invisible_time(call: &RequestContext<'_>, request: Command) -> ServiceOutcome {
+pub(crate) fn change_invisible_time(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
     let RequestContext { broker, peer, now, .. } = *call;
-    let refuse = |error: RequestError| ServiceOutcome::Reply(unchanged(error.answer()));
-    let mut header: ChangeMessageInvisibleTime = match request.header() {
-        Ok(header) => header,
-        Err(error) => return reply(Err(error.into())),
-    };
+    let refuse = |answer: Command| -> HandlerOutcome { Ok(reply(Ok(unchanged(answer)))) };
+    let mut header: ChangeMessageInvisibleTime = request.header()?;
     header.topic = shortened(&header.topic).map_or(header.topic, Into::into);
-    if let Err(error) = check_queue(broker, peer, &header.topic, header.queue_id) {
-        return refuse(error);
-    }
-    if let Err(error) = check_invisible_time(header.invisible_time) {
-        return refuse(error);
+    let checked = check_queue(broker, peer, &header.topic, header.queue_id);
+    if let Err(error) = checked.and_then(|_| check_invisible_time(header.invisible_time)) {
+        return refuse(error.answer());
     }
     if let Some(name) = lite_topic(&header.lite_topic) {
-        return call
-            .blocking(move |broker| lite::change_invisible_time(broker, &header, &name, now));
+        return Ok(
+            call.blocking(move |broker| lite::change_invisible_time(broker, &header, &name, now))
+        );
     }
     let (min, max) = bounds(broker, &header.topic, header.queue_id);
     if header.offset < min || header.offset >= max {
-        return ServiceOutcome::Reply(unchanged(Command::response(ResponseCode::NoMessage)));
+        return refuse(Command::response(ResponseCode::NoMessage));
     }
-    let receipt = match ReceiptHandle::parse(&header.extra_info) {
-        Ok(receipt) => receipt,
-        Err(error) => return reply(Err(error.into())),
-    };
+    let receipt = ReceiptHandle::parse(&header.extra_info)?;
     if receipt.is_ordered() {
-        return call.blocking(move |broker| Ok(change_ordered(broker, &header, &receipt, now)));
+        return Ok(call.blocking(move |broker| {
+            let key = queue_of(&header);
+            Ok(change_ordered(broker, key, &header, &receipt, now, |visible_at| {
+                broker.tables.orders.change(key, header.offset, receipt.pop_time, visible_at);
+                broker.scheduler().wake_to_save_offsets(now);
+            }))
+        }));
     }
     if is_of_lost_message(broker, &header, &receipt) {
-        return ServiceOutcome::Reply(unchanged(Command::response(ResponseCode::NoMessage)));
+        return refuse(Command::response(ResponseCode::NoMessage));
     }
     // Only a master knows all acknowledgements, and it keeps its role until its requests are done.
     let is_checked = header.only_in_flight == Some(true) && call.is_in_flight;
@@ -314,18 +313,18 @@ pub(crate) fn change_invisible_time(call: &RequestContext<'_>, request: Command)
     let group = &*header.consumer_group;
     let room = || super::pop::check_room(broker, &**peer, group);
     if !keeps_receipt && let Err(error) = check_kept("consumerGroup", group).and_then(|()| room()) {
-        return refuse(error);
+        return refuse(error.answer());
     }
     if !is_checked {
-        return ServiceOutcome::Reply(replace_check_point(broker, &header, &receipt, true, now));
+        return Ok(reply(Ok(replace_check_point(broker, &header, &receipt, true, now))));
     }
-    call.blocking(move |broker| {
+    Ok(call.blocking(move |broker| {
         Ok(match broker.pops().awaiting_ack(queue_of(&header), header.offset, &receipt, now) {
             None => unchanged(Command::response(ResponseCode::NoMessage)),
             Some(pending) if keeps_receipt => renew(broker, &header, &receipt, pending, now),
             Some(_) => replace_check_point(broker, &header, &receipt, false, now),
         })
-    })
+    }))
 }
 
 /// Whether the receipt is from before a loss, and a newer message has its offset now. A new check point
@@ -343,7 +342,7 @@ fn is_of_lost_message(
 }
 
 /// Adds the header of an answer that has no new receipt.
-fn unchanged(answer: Command) -> Command {
+pub(super) fn unchanged(answer: Command) -> Command {
     answer.with_header(&ChangeMessageInvisibleTimeResponse::default())
 }
 
@@ -394,13 +393,16 @@ fn replace_check_point(
     }
 }
 
-fn change_ordered(
+/// Calls `change` with the new time at which a message of an ordered pop becomes visible, unless the
+/// group has passed the message.
+pub(super) fn change_ordered(
     broker: &Broker,
+    key: GroupQueue<&str>,
     header: &ChangeMessageInvisibleTime,
     receipt: &ReceiptHandle,
     now: Millis,
+    change: impl FnOnce(Millis),
 ) -> Command {
-    let key = queue_of(header);
     let nothing = || unchanged(Command::success());
     let is_past = || header.offset < broker.tables.offsets.committed(key).unwrap_or(-1);
     if is_past() {
@@ -411,9 +413,7 @@ fn change_ordered(
         return nothing();
     }
     let visible_at = now.plus(header.invisible_time);
-    let orders = &broker.tables.orders;
-    orders.change(key, header.offset, receipt.pop_time, visible_at);
-    broker.scheduler().wake_to_save_offsets(now);
+    change(visible_at);
     broker.clock.wake_at(ScheduledTaskKind::Deliveries, visible_at);
     Command::success().with_header(&ChangeMessageInvisibleTimeResponse {
         pop_time: receipt.pop_time,

@@ -39,8 +39,7 @@ fn javas_file_is_read_and_written() {
     let orders = open();
     assert!(!orders.blocks(GroupQueue { topic: "T", group: "g", queue: 3 }, None, 0, NOW));
     // It was delivered twice before, and is delivered again now.
-    let counts =
-        orders.popped(GroupQueue { topic: "T", group: "g", queue: 3 }, &pop(&[6], None), NOW);
+    let counts = orders.popped(GroupQueue { topic: "T", group: "g", queue: 3 }, &pop(&[6], None));
     assert_eq!(counts, DeliveryCounts { each: vec![(6, 3)], least: 3 });
 }
 
@@ -53,7 +52,7 @@ fn acknowledgements_count_for_their_own_pop() {
         OrderedAckResult::Commit(5),
         "nothing is known of the queue"
     );
-    orders.popped(GroupQueue { topic: "T", group: "g", queue: 0 }, &pop(&[4, 5, 7], None), NOW);
+    orders.popped(GroupQueue { topic: "T", group: "g", queue: 0 }, &pop(&[4, 5, 7], None));
     assert_eq!(
         orders.ack(GroupQueue { topic: "T", group: "g", queue: 0 }, 4, 1),
         OrderedAckResult::Stale
@@ -81,7 +80,7 @@ fn acknowledgements_count_for_their_own_pop() {
 fn queues_are_announced_when_they_may_be_free() {
     let orders = ConsumerOrderInfos::open(ConfigFile::new(memory_files(), ORDER_INFO_FILE))
         .expect("nothing");
-    orders.popped(GroupQueue { topic: "T", group: "g", queue: 0 }, &pop(&[4], None), NOW);
+    orders.popped(GroupQueue { topic: "T", group: "g", queue: 0 }, &pop(&[4], None));
     assert_eq!(orders.run_due(NOW), (vec![], Some(NOW.plus(1000))));
     orders.change(GroupQueue { topic: "T", group: "g", queue: 0 }, 4, NOW.0, NOW.plus(5000));
     let (free, next) = orders.run_due(NOW.plus(1000));

@@ -9,8 +9,7 @@ use skua_protocol::body::SubscriptionGroupConfig;
 use skua_protocol::memory::RESPONSE_LEN_SOFT_MAX;
 use skua_protocol::quota::QuotaOwner;
 use skua_protocol::request::{
-    AckMessage, ChangeMessageInvisibleTime, ChangeMessageInvisibleTimeResponse, PopLiteMessage,
-    PopLiteMessageResponse,
+    AckMessage, ChangeMessageInvisibleTime, PopLiteMessage, PopLiteMessageResponse,
 };
 use skua_protocol::service::{Peer, ServiceOutcome};
 use skua_protocol::{Command, Millis, QueueId, ResponseCode, names};
@@ -25,12 +24,13 @@ use crate::filter::MessageFilter;
 use crate::group_queue::GroupQueue;
 use crate::held::HoldReason;
 use crate::lite::clients::BrokerView;
-use crate::lite::{self, LITE_QUEUE_ID, REVIVE_QUEUE_ID};
+use crate::lite::{self, LITE_QUEUE_ID};
 use crate::long_poll::WakeReason;
 use crate::pop::order::{DeliveryCounts, OrderedAckResult, OrderedPop};
 use crate::pop::polls::{ANY_QUEUE_ID, PopPollId};
-use crate::pop::receipt::ReceiptHandle;
+use crate::pop::receipt::{ORDERED_REVIVE_QUEUE_ID, ReceiptHandle};
 use crate::pop::record::CHECK_POINT_MESSAGES_MAX;
+use crate::request::ack::{change_ordered, unchanged};
 use crate::request::bounds::{READ_RETRY_DELAY_MS, check_read, holds_lite_messages};
 use crate::request::context::{HandlerOutcome, RequestContext, check_kept};
 use crate::request::fetching;
@@ -109,7 +109,7 @@ impl LitePopAttempt {
         let header = PopLiteMessageResponse {
             pop_time: now.0,
             invisible_time: pop.invisible_time,
-            revive_qid: REVIVE_QUEUE_ID,
+            revive_qid: ORDERED_REVIVE_QUEUE_ID,
             order_count_info: Some(self.counts.join(";").into()),
             ..PopLiteMessageResponse::default()
         };
@@ -337,15 +337,7 @@ fn from_queue(
         skua_coverage::warn!(%error, group, queue, "a lite topic is passed over");
         return true;
     }
-    let offset = match broker.tables.offsets.take_reset(key) {
-        Some(offset) => {
-            orders.clear(key);
-            broker.tables.offsets.commit(key, offset, now);
-            offset
-        }
-        None => first_offset(broker, key, CONSUME_INIT_MODE_MAX, now),
-    };
-    broker.scheduler().wake_to_save_offsets(now);
+    let offset = first_offset(broker, orders, key, CONSUME_INIT_MODE_MAX, now);
     let most = pop.max_messages - attempt.messages;
     let read = match read(broker, group, queue, (offset, most), now) {
         Ok(read) => read,
@@ -370,11 +362,9 @@ fn from_queue(
         invisible_time: pop.invisible_time,
         offsets: &offsets,
     };
-    let counts = orders.popped(key, &popped, now);
+    let counts = orders.popped(key, &popped);
     add_counts(&mut attempt.counts, &counts, offsets.len());
-    if let Some(at) = now.0.checked_add(pop.invisible_time) {
-        broker.clock.wake_at(ScheduledTaskKind::Deliveries, Millis(at));
-    }
+    broker.clock.wake_at(ScheduledTaskKind::Deliveries, now.plus(pop.invisible_time));
     attempt.messages += offsets.len();
     let (messages, bytes) = (offsets.len() as u64, read.body.len() as u64);
     let got = Traffic { queue: LITE_QUEUE_ID, messages, bytes };
@@ -453,7 +443,7 @@ pub(crate) fn ack(
         return Err(RequestError::LiteAckOffset { offset: header.offset, max });
     }
     let receipt = ReceiptHandle::parse(&header.extra_info)?;
-    if header.queue_id != LITE_QUEUE_ID || receipt.revive_queue != REVIVE_QUEUE_ID {
+    if header.queue_id != LITE_QUEUE_ID || !receipt.is_ordered() {
         return Err(RequestError::LiteAckQueue);
     }
     let is_past = || header.offset < broker.lite_topics().committed(group, &queue);
@@ -496,33 +486,17 @@ pub(crate) fn change_invisible_time(
     lite: &str,
     now: Millis,
 ) -> super::HandlerResult {
-    let nothing = || Command::success().with_header(&ChangeMessageInvisibleTimeResponse::default());
-    let group = &*header.consumer_group;
     let queue = lite::queue_name(&header.topic, lite).ok_or(RequestError::LiteAckQueue)?;
     if header.offset > broker.lite_topics().max_offset(&queue) {
-        return Ok(Command { code: ResponseCode::NoMessage as i32, ..nothing() });
+        return Ok(unchanged(Command::response(ResponseCode::NoMessage)));
     }
     let receipt = ReceiptHandle::parse(&header.extra_info)?;
-    let is_past = || header.offset < broker.lite_topics().committed(group, &queue);
-    if is_past() {
-        return Ok(nothing());
-    }
-    let key = GroupQueue { topic: &*queue, group, queue: LITE_QUEUE_ID };
-    let _guard = broker.pop.lock_queue(key);
-    if is_past() {
-        return Ok(nothing());
-    }
-    let visible_at = now.plus(header.invisible_time);
-    let orders = &broker.lite.orders;
-    if header.suspend == Some(true) {
-        orders.suspend(key, receipt.pop_time, visible_at);
-    } else {
-        orders.change(key, header.offset, receipt.pop_time, visible_at);
-    }
-    broker.clock.wake_at(ScheduledTaskKind::Deliveries, visible_at);
-    Ok(Command::success().with_header(&ChangeMessageInvisibleTimeResponse {
-        pop_time: receipt.pop_time,
-        invisible_time: visible_at.since(Millis(receipt.pop_time)),
-        revive_qid: receipt.revive_queue,
+    let key = GroupQueue { topic: &*queue, group: &*header.consumer_group, queue: LITE_QUEUE_ID };
+    Ok(change_ordered(broker, key, header, &receipt, now, |visible_at| {
+        if header.suspend == Some(true) {
+            broker.lite.orders.suspend(key, receipt.pop_time, visible_at);
+        } else {
+            broker.lite.orders.change(key, header.offset, receipt.pop_time, visible_at);
+        }
     }))
 }

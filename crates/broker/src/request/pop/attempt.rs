@@ -22,7 +22,7 @@ use crate::broker::Broker;
 use crate::broker::messages::MessageReader;
 use crate::error::{QueueUnavailable, RequestError};
 use crate::group_queue::GroupQueue;
-use crate::pop::order::OrderedPop;
+use crate::pop::order::{ConsumerOrderInfos, OrderedPop};
 use crate::pop::receipt::{ORDERED_REVIVE_QUEUE_ID, PopOffsetInfo, ReceiptHandle, may_be_shared};
 use crate::pop::record::{self, CheckPoint, is_retried_for, is_retried_for_other};
 use crate::request::bounds::{check_read, high_watermark_of, min_of};
@@ -247,15 +247,7 @@ fn from_queue(
         attempt.rest = attempt.rest.saturating_add(rest(offset_of(broker, key, pop.init_mode)));
         return;
     }
-    let mut offset = match broker.tables.offsets.take_reset(key) {
-        Some(offset) => {
-            broker.tables.orders.clear(key);
-            broker.tables.offsets.commit(key, offset, now);
-            offset
-        }
-        None => first_offset(broker, key, pop.init_mode, now),
-    };
-    broker.scheduler().wake_to_save_offsets(now);
+    let mut offset = first_offset(broker, &broker.tables.orders, key, pop.init_mode, now);
     if pop.ordered {
         let attempt_id = pop.attempt_id.as_deref();
         let invisible_time = pop.invisible_time;
@@ -375,12 +367,10 @@ fn take(
             invisible_time: pop.invisible_time,
             offsets: &offsets,
         };
-        let counts = broker.tables.orders.popped(key, &popped, now);
+        let counts = broker.tables.orders.popped(key, &popped);
         attempt.texts.add_counts(topic, queue, &counts.each, counts.least);
         broker.tables.offsets.commit(key, start, now);
-        if let Some(at) = now.0.checked_add(pop.invisible_time) {
-            broker.clock.wake_at(ScheduledTaskKind::Deliveries, Millis(at));
-        }
+        broker.clock.wake_at(ScheduledTaskKind::Deliveries, now.plus(pop.invisible_time));
     } else {
         let check_point =
             CheckPoint::of(&broker.identity.name, key, start, &offsets, now.0, pop.invisible_time);
@@ -462,19 +452,31 @@ fn is_full(broker: &Broker, key: GroupQueue<&str>) -> bool {
         && broker.pop.in_flight(key) as i64 > settings.broker.pop_inflight_message_threshold
 }
 
-/// Where the group goes on. Commits the start of a new group.
+/// Where the group goes on. Commits that offset after a reset, and for a new group.
 pub(crate) fn first_offset(
     broker: &Broker,
+    orders: &ConsumerOrderInfos,
     key: GroupQueue<&str>,
     init_mode: i32,
     now: Millis,
 ) -> i64 {
-    if let Some(committed) = broker.tables.offsets.committed(key).filter(|&o| o >= 0) {
-        return committed;
-    }
-    let start = offset_of(broker, key, init_mode);
-    broker.tables.offsets.commit(key, start, now);
-    start
+    let offsets = &broker.tables.offsets;
+    let commit = |offset| {
+        offsets.commit(key, offset, now);
+        offset
+    };
+    let first = match offsets.take_reset(key) {
+        Some(offset) => {
+            orders.clear(key);
+            commit(offset)
+        }
+        None => {
+            let committed = offsets.committed(key).filter(|&offset| offset >= 0);
+            committed.unwrap_or_else(|| commit(offset_of(broker, key, init_mode)))
+        }
+    };
+    broker.scheduler().wake_to_save_offsets(now);
+    first
 }
 
 /// Where the group goes on or, if it is new, where it would start.
