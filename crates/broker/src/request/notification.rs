@@ -34,11 +34,17 @@ use crate::pop::record::is_retried_for;
 use crate::suspended::LITE_NOTIFICATION_QUEUE_ID;
 use crate::topic_table::Topic;
 
-fn check_broker(broker: &Broker) -> Result<(), RequestError> {
+/// Checks the broker, the topic, the queue and the group. Returns the topic.
+fn check(
+    broker: &Broker,
+    peer: &Arc<dyn Peer>,
+    key: GroupQueue<&str>,
+    now: Millis,
+) -> Result<Arc<Topic>, RequestError> {
     if !broker.may_read() {
         return Err(RequestError::PopForbidden { ip: broker.identity.ip.clone(), what: "peeking" });
     }
-    Ok(())
+    Ok(check_topic_and_group(broker, peer, key, now)?.0)
 }
 
 pub(crate) fn notification(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
@@ -50,28 +56,22 @@ pub(crate) fn notification(call: &RequestContext<'_>, request: Command) -> Handl
     }
     let (broker, peer) = (broker.clone(), peer.clone());
     // The request may create a group, which writes to the disk.
-    Ok(ServiceOutcome::Blocking(Box::new(move || start(&broker, &peer, header, now))))
+    Ok(ServiceOutcome::Blocking(Box::new(move || start(broker, peer, header, now))))
 }
 
 fn start(
-    broker: &Arc<Broker>,
-    peer: &Arc<dyn Peer>,
+    broker: Arc<Broker>,
+    peer: Arc<dyn Peer>,
     header: Notification,
     now: Millis,
 ) -> ServiceOutcome {
-    let key = GroupQueue {
-        topic: &*header.topic,
-        group: &*header.consumer_group,
-        queue: header.queue_id,
-    };
-    let checked = check_broker(broker).and_then(|()| check_topic_and_group(broker, peer, key, now));
-    if let Err(error) = checked {
+    let deadline = poll_deadline(&broker, header.born_time, header.poll_time, now);
+    let waiting = SuspendedNotification { broker, peer, header, deadline };
+    let broker = &waiting.broker;
+    if let Err(error) = check(broker, &waiting.peer, waiting.group_queue(), now) {
         let nothing = NotificationResponse { has_msg: false, polling_full: Some(false) };
         return ServiceOutcome::Reply(error.answer().with_header(&nothing));
     }
-    let deadline = poll_deadline(broker, header.born_time, header.poll_time, now);
-    let waiting =
-        SuspendedNotification { broker: broker.clone(), peer: peer.clone(), header, deadline };
     if waiting.has_messages() {
         return ServiceOutcome::Reply(waiting.answer(true, false));
     }
@@ -176,14 +176,9 @@ impl SuspendedNotification {
 /// The number of a group's pops that wait for a queue.
 pub(crate) fn polling_info(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let RequestContext { broker, peer, now, .. } = *call;
-    let header: PollingInfo = request.header()?;
-    let key = GroupQueue {
-        topic: &*header.topic,
-        group: &*header.consumer_group,
-        queue: header.queue_id,
-    };
-    let checked = check_broker(broker).and_then(|()| check_topic_and_group(broker, peer, key, now));
-    if let Err(error) = checked {
+    let PollingInfo { topic, consumer_group, queue_id, .. } = request.header()?;
+    let key = GroupQueue { topic: &*topic, group: &*consumer_group, queue: queue_id };
+    if let Err(error) = check(broker, peer, key, now) {
         return Ok(error.answer().with_header(&PollingInfoResponse::default()));
     }
     let waiting = broker.waiting.pops.parked_at(key);
@@ -200,9 +195,8 @@ pub(crate) fn peek(call: &RequestContext<'_>, request: Command) -> HandlerResult
         group: &*header.consumer_group,
         queue: header.queue_id,
     };
-    let checked = check_broker(broker).and_then(|()| check_topic_and_group(broker, peer, key, now));
-    let topic = match checked {
-        Ok((topic, _)) => topic,
+    let topic = match check(broker, peer, key, now) {
+        Ok(topic) => topic,
         Err(error) => return Ok(error.answer().with_header(&PopMessageResponse::default())),
     };
     let mut peeked = PeekContext {

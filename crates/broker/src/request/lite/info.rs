@@ -37,15 +37,11 @@ fn group(broker: &Broker, name: &str) -> Result<Arc<SubscriptionGroupConfig>, Re
     found.ok_or_else(|| RequestError::NoLiteGroup(names::shown(name)))
 }
 
-fn lite_group(
-    broker: &Broker,
-    name: &str,
-) -> Result<(Arc<SubscriptionGroupConfig>, String), RequestError> {
+/// The topic that a group of lite topics is bound to.
+fn parent_of_group(broker: &Broker, name: &str) -> Result<String, RequestError> {
     let config = group(broker, name)?;
-    match lite::bound_topic(&config).filter(|topic| !topic.is_empty()).map(str::to_owned) {
-        Some(topic) => Ok((config, topic)),
-        None => Err(RequestError::NotLiteGroup(names::shown(name))),
-    }
+    let topic = lite::bound_topic(&config).filter(|topic| !topic.is_empty());
+    topic.map(str::to_owned).ok_or_else(|| RequestError::NotLiteGroup(names::shown(name)))
 }
 
 fn number(count: usize) -> i32 {
@@ -184,7 +180,7 @@ pub(crate) fn group_info(call: &RequestContext<'_>, request: Command) -> Handler
     let broker = call.broker;
     let header: GetLiteGroupInfo = request.header()?;
     let group = &*header.group;
-    let (_, parent_topic) = lite_group(broker, group)?;
+    let parent_topic = parent_of_group(broker, group)?;
     let mut body = LiteGroupInfo {
         group: group.to_owned(),
         lite_topic: header.lite_topic.as_deref().map(str::to_owned),
@@ -257,7 +253,7 @@ fn lags(broker: &Broker, group: &str, most: usize, body: &mut LiteGroupInfo) {
 pub(crate) fn trigger_dispatch(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let RequestContext { broker, now, .. } = *call;
     let TriggerLiteDispatch { group, client_id } = request.header()?;
-    lite_group(broker, &group)?;
+    parent_of_group(broker, &group)?;
     broker.lite_topics().with_lite(now, |clients, at| {
         match client_id.as_deref().filter(|id| !id.is_empty()) {
             Some(client) => clients.round_of_client(client, &group, at),

@@ -194,20 +194,17 @@ fn start(
     let answer = |attempt: LitePopAttempt, empty| {
         ServiceOutcome::Reply(attempt.answer(&broker, &pop, empty, now))
     };
-    let Some(deadline) = pop.deadline.filter(|_| first.messages == 0) else {
+    let may_wait =
+        |deadline: &Millis| first.messages == 0 && *deadline >= broker.clock.monotonic(now);
+    let Some(deadline) = pop.deadline.filter(may_wait) else {
         return answer(first, ResponseCode::PollingTimeout);
     };
-    if deadline < broker.clock.monotonic(now) {
-        return answer(first, ResponseCode::PollingTimeout);
-    }
     if first.fetch.is_some() {
-        return ServiceOutcome::Later(Box::pin(wait(broker, peer, pop, (deadline, None))));
+        return ServiceOutcome::Later(Box::pin(wait(broker, peer, pop, deadline, None)));
     }
     match park(&broker, &peer, &pop, deadline) {
-        Some(parked) => {
-            ServiceOutcome::Later(Box::pin(wait(broker, peer, pop, (deadline, Some(parked)))))
-        }
         None => answer(first, ResponseCode::PollingFull),
+        parked => ServiceOutcome::Later(Box::pin(wait(broker, peer, pop, deadline, parked))),
     }
 }
 
@@ -226,7 +223,8 @@ async fn wait(
     broker: Arc<Broker>,
     peer: Arc<dyn Peer>,
     pop: LitePopRequest,
-    (deadline, mut parked): (Millis, Option<(PopPollId, Receiver<WakeReason>)>),
+    deadline: Millis,
+    mut parked: Option<(PopPollId, Receiver<WakeReason>)>,
 ) -> Command {
     let mut pins = None;
     loop {

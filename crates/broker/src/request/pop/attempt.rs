@@ -38,6 +38,7 @@ use crate::topic_table::attributes::{
 const CONSUME_INIT_MODE_MIN: i32 = 0;
 
 /// The outcome of an attempt.
+#[derive(Default)]
 pub(crate) struct PopAttempt {
     header: PopMessageResponse,
     texts: PopOffsetInfo,
@@ -131,17 +132,9 @@ pub(crate) fn attempt(
             revive_qid: revive_queue,
             ..PopMessageResponse::default()
         },
-        texts: PopOffsetInfo::default(),
-        bodies: Vec::new(),
-        messages: 0,
-        rest: 0,
-        busy: false,
-        needs_disk: false,
-        fetch: None,
         may_block,
-        failed: None,
-        unavailable: None,
         ordered: pop.ordered,
+        ..PopAttempt::default()
     };
     // The offsets may be too old. The end of the recovery wakes the pops that wait.
     if !broker.pop.is_recovered() {
