@@ -193,9 +193,8 @@ impl ConsumerOffsets {
         let Some(file) = file.load(json::from_trusted::<File>)? else { return Ok(false) };
         for (key, offset) in file.lmq_offset_table {
             if let Some((topic, group)) = split_topic_and_group(&key) {
-                self.with_mut(group, topic, |progress| {
-                    progress.marks_mut(0).committed = Some(offset);
-                });
+                let key = GroupQueue { topic, group, queue: 0 };
+                self.with_marks(key, |marks| marks.committed = Some(offset));
             }
         }
         for (key, offsets) in file.offset_table {
@@ -276,8 +275,7 @@ impl ConsumerOffsets {
 
     /// Commits the offset if it is larger than the committed one.
     pub(crate) fn commit_forward(&self, key: GroupQueue<&str>, offset: i64, now: Millis) {
-        let GroupQueue { topic, group, queue } = key;
-        let marks = self.with(group, topic, |progress| progress.marks(queue)).unwrap_or_default();
+        let marks = self.marks(key);
         let is_further = marks.committed.is_none_or(|committed| committed < offset);
         // The offset was just set back, and that is newer.
         if is_further && !marks.back {
@@ -310,6 +308,19 @@ impl ConsumerOffsets {
         let result = f(progress);
         self.room.count((topic, group), before, progress);
         result
+    }
+
+    /// The offsets of a queue. All are missing if there is no entry.
+    fn marks(&self, key: GroupQueue<&str>) -> QueueOffsetEntry {
+        self.with(key.group, key.topic, |progress| progress.marks(key.queue)).unwrap_or_default()
+    }
+
+    fn with_marks<T>(
+        &self,
+        key: GroupQueue<&str>,
+        f: impl FnOnce(&mut QueueOffsetEntry) -> T,
+    ) -> T {
+        self.with_mut(key.group, key.topic, |progress| f(progress.marks_mut(key.queue)))
     }
 
     /// Calls `visit` with the topic, the group and their offsets, while their shard is locked.
@@ -374,8 +385,7 @@ impl ConsumerOffsets {
         };
         let is_moved = self.commit_if(key, next, is_older, now);
         if is_moved {
-            self.with_mut(key.group, key.topic, |progress| {
-                let marks = progress.marks_mut(key.queue);
+            self.with_marks(key, |marks| {
                 // Another revive queue may show later pops.
                 marks.inherited = marks.committed == Some(next);
                 marks.unchecked = marks.inherited;
@@ -386,22 +396,14 @@ impl ConsumerOffsets {
 
     /// The next offset that the group wants: the reset offset if there is one, else the committed
     /// offset.
-    pub(crate) fn committed(
-        &self,
-        GroupQueue { topic, group, queue }: GroupQueue<&str>,
-    ) -> Option<i64> {
-        self.with(group, topic, |progress| {
-            let marks = progress.marks(queue);
-            marks.reset.or(marks.committed)
-        })
-        .flatten()
+    pub(crate) fn committed(&self, key: GroupQueue<&str>) -> Option<i64> {
+        let marks = self.marks(key);
+        marks.reset.or(marks.committed)
     }
 
     /// The offset up to which messages were handed out, else like [`committed`](Self::committed).
     pub(crate) fn pulled(&self, key: GroupQueue<&str>) -> Option<i64> {
-        let GroupQueue { topic, group, queue } = key;
-        let pulled = self.with(group, topic, |progress| progress.marks(queue).pulled).flatten();
-        pulled.or_else(|| self.committed(key))
+        self.marks(key).pulled.or_else(|| self.committed(key))
     }
 
     /// Notes the first offset of the next pull, if there is an entry for the queue
@@ -427,31 +429,25 @@ impl ConsumerOffsets {
 
     /// Sets an offset for an operator.
     fn set(&self, key: GroupQueue<&str>, offset: i64, is_reset: bool) {
-        let GroupQueue { topic, group, queue } = key;
         let journals = self.journal.is_kept();
-        let is_new = self.with_mut(group, topic, |progress| {
-            let marks = progress.marks_mut(queue);
+        self.log_if(key, |marks| {
             marks.reset = is_reset.then_some(offset).or(marks.reset);
             marks.commit(offset, journals);
-            journals && marks.is_for_log()
+            journals
         });
-        if is_new {
-            self.journal.push(key);
-        }
         self.note_change();
     }
 
-    pub(crate) fn is_reset(&self, GroupQueue { topic, group, queue }: GroupQueue<&str>) -> bool {
-        self.with(group, topic, |progress| progress.marks(queue).reset.is_some()).unwrap_or(false)
+    pub(crate) fn is_reset(&self, key: GroupQueue<&str>) -> bool {
+        self.marks(key).reset.is_some()
     }
 
     /// Removes and returns the reset offset.
     pub(crate) fn take_reset(&self, key: GroupQueue<&str>) -> Option<i64> {
-        let GroupQueue { topic, group, queue } = key;
         if !self.is_reset(key) {
             return None;
         }
-        self.with_mut(group, topic, |progress| progress.marks_mut(queue).reset.take())
+        self.with_marks(key, |marks| marks.reset.take())
     }
 
     /// The group's committed offsets in the topic, by queue.

@@ -9,7 +9,7 @@ use skua_protocol::PhysicalOffset;
 use skua_protocol::names::split_topic_and_group;
 use skua_protocol::sync::lock;
 
-use super::{ConsumerOffsets, GroupOffsets, LocalCommit, TOPIC_GROUP_SEPARATOR};
+use super::{ConsumerOffsets, LocalCommit, QueueOffsetEntry, TOPIC_GROUP_SEPARATOR};
 use crate::group_queue::GroupQueue;
 use crate::table_change::{
     CONFIGS_PER_RECORD_MAX, MetadataRecord, OFFSETS_PER_RECORD_MAX, OffsetChanges, ReplicatedTable,
@@ -61,21 +61,22 @@ impl OffsetChangeTracker {
 }
 
 impl ConsumerOffsets {
+    /// Changes the offsets of a queue. The committed offset waits for the log if `change` returns true.
+    pub(super) fn log_if(
+        &self,
+        key: GroupQueue<&str>,
+        change: impl FnOnce(&mut QueueOffsetEntry) -> bool,
+    ) {
+        if self.with_marks(key, |marks| change(marks) && marks.is_for_log()) {
+            self.journal.push(key);
+        }
+    }
+
     /// Writes the committed offset of a queue to the log if it is not there, because an answer has
     /// it.
     pub(crate) fn log_committed(&self, key: GroupQueue<&str>) {
-        let GroupQueue { topic, group, queue } = key;
-        if !self.journal.is_kept() || self.committed(key).is_none() {
-            return;
-        }
-        let is_new = self.with_mut(group, topic, |progress| {
-            let marks = progress.find(queue).ok().map(|at| &mut progress.queues[at]);
-            marks.is_some_and(|marks| {
-                marks.committed.is_some() && !marks.logged && marks.is_for_log()
-            })
-        });
-        if is_new {
-            self.journal.push(key);
+        if self.journal.is_kept() && self.committed(key).is_some() {
+            self.log_if(key, |marks| marks.committed.is_some() && !marks.logged);
         }
     }
 
@@ -192,14 +193,10 @@ impl ReplicatedTable for ConsumerOffsets {
             let set_back = taken.set_back.get(&key);
             for queue in queues.into_keys() {
                 let is_back = set_back.is_some_and(|queues| queues.contains(&queue));
-                let is_for_log = |progress: &mut GroupOffsets| {
-                    let marks = progress.marks_mut(queue);
+                self.log_if(GroupQueue { topic, group, queue }, |marks| {
                     marks.back |= is_back;
-                    marks.is_for_log()
-                };
-                if self.with_mut(group, topic, is_for_log) {
-                    self.journal.push(GroupQueue { topic, group, queue });
-                }
+                    true
+                });
             }
         }
     }
