@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use skua_protocol::body::{ConsumerOffsets as File, DataVersion};
 use skua_protocol::names::split_topic_and_group;
+use skua_protocol::quota::QuotaPermit;
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, by_name, json};
 use skua_store::is_lmq;
@@ -24,7 +25,7 @@ use smol_str::SmolStr;
 use crate::files::{ConfigFile, LoadError};
 use crate::group_queue::GroupQueue;
 use change_tracker::OffsetChangeTracker;
-use memory_limit::{OffsetTableQuota, QuotaCharge};
+use memory_limit::OffsetTableQuota;
 use uncommitted_pops::UncommittedPop;
 
 pub(crate) use memory_limit::OffsetTableFull;
@@ -105,8 +106,9 @@ struct GroupOffsets {
     /// Sorted by queue id.
     queues: Vec<QueueOffsetEntry>,
     popped: Vec<UncommittedPop>,
+    /// Who has added the entry, and how long it is.
     /// `None`: the entry is from the file, from the master, or of the broker itself.
-    charge: Option<QuotaCharge>,
+    charge: Option<QuotaPermit>,
 }
 
 impl GroupOffsets {

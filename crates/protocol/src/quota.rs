@@ -142,6 +142,10 @@ impl QuotaPermit {
         &self.holder
     }
 
+    pub fn amount(&self) -> u64 {
+        self.amount
+    }
+
     pub fn set(&mut self, amount: u64) {
         let before = std::mem::replace(&mut self.amount, amount);
         let mut counts = lock(&self.of.0);

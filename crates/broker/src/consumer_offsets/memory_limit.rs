@@ -4,13 +4,10 @@
 //! The length is that of the longest JSON text that the entries can have. So a commit for an entry
 //! that exists needs no room.
 
-use std::collections::HashMap;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use skua_protocol::frame::FRAME_LEN_MAX;
-use skua_protocol::quota::{QuotaOwner, may_take};
-use skua_protocol::sync::lock;
+use skua_protocol::quota::{FairQuota, QuotaOwner, may_take};
 
 use super::{ConsumerOffsets, GroupOffsets};
 
@@ -36,43 +33,20 @@ pub(crate) struct OffsetTableFull {
     queues: usize,
 }
 
-/// Who has added an entry, and how long it is.
-#[derive(Debug)]
-pub(super) struct QuotaCharge {
-    holder: QuotaOwner,
-    len: u64,
-}
-
 #[derive(Default)]
 pub(super) struct OffsetTableQuota {
     taken: AtomicU64,
-    holders: Mutex<HashMap<QuotaOwner, u64>>,
+    /// The part of `taken` that each client has added.
+    holders: FairQuota,
     /// Refused commits whose clients were not told.
     dropped: AtomicU64,
 }
 
 impl OffsetTableQuota {
-    /// Counts `len` bytes that were added to a topic and group.
-    fn add(&self, progress: &mut GroupOffsets, len: u64) {
-        self.taken.fetch_add(len, Ordering::Relaxed);
-        if let Some(charge) = &mut progress.charge {
-            charge.len += len;
-            *lock(&self.holders).entry(charge.holder.clone()).or_default() += len;
-        }
-    }
-
     /// Counts a topic and group that is no longer in the table.
     pub(crate) fn remove(&self, topic: &str, group: &str, progress: &GroupOffsets) {
         let len = pair_len(topic, group) + progress.queues.len() as u64 * QUEUE_JSON_LEN;
         self.taken.fetch_sub(len, Ordering::Relaxed);
-        let Some(QuotaCharge { holder, len }) = &progress.charge else { return };
-        let mut holders = lock(&self.holders);
-        if let Some(own) = holders.get_mut(holder) {
-            *own = own.saturating_sub(*len);
-            if *own == 0 {
-                holders.remove(holder);
-            }
-        }
     }
 
     /// Counts what a change has added to a topic and group, which had `before` queues.
@@ -86,7 +60,10 @@ impl OffsetTableQuota {
         let pair = if before.is_none() { pair_len(topic, group) } else { 0 };
         let len = pair + added as u64 * QUEUE_JSON_LEN;
         if len > 0 {
-            self.add(progress, len);
+            self.taken.fetch_add(len, Ordering::Relaxed);
+            if let Some(charge) = &mut progress.charge {
+                charge.set(charge.amount() + len);
+            }
         }
     }
 
@@ -96,7 +73,7 @@ impl OffsetTableQuota {
         if may_take(OFFSET_TABLE_LEN_MAX, taken + len, taken + len) {
             return Ok(());
         }
-        let own = lock(&self.holders).get(holder).copied().unwrap_or(0);
+        let (_, own) = self.holders.taken_and_own(holder);
         if may_take(OFFSET_TABLE_LEN_MAX, taken + len, own + len) {
             Ok(())
         } else {
@@ -153,7 +130,7 @@ impl ConsumerOffsets {
         let holder = holder();
         self.room.check(pair + missing as u64 * QUEUE_JSON_LEN, missing, &holder)?;
         self.with_mut(group, topic, |progress| {
-            progress.charge.get_or_insert(QuotaCharge { holder, len: 0 });
+            progress.charge.get_or_insert_with(|| self.room.holders.take(holder, 0));
             for queue in queues {
                 progress.marks_mut(queue);
             }
@@ -208,6 +185,6 @@ mod tests {
         table.remove_group("more");
         table.remove_group("g");
         assert_eq!(table.room.taken.load(Ordering::Relaxed), 0);
-        assert!(lock(&table.room.holders).is_empty());
+        assert_eq!(table.room.holders.taken_and_own(&holder(1)), (0, 0));
     }
 }
