@@ -126,7 +126,7 @@ pub(crate) struct WakeupTime(AtomicI64);
 impl WakeupTime {
     const NO_DEADLINE: i64 = i64::MAX;
 
-    fn off() -> Self {
+    pub(crate) fn off() -> Self {
         Self(AtomicI64::new(Self::NO_DEADLINE))
     }
 

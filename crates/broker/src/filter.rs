@@ -1,7 +1,6 @@
 //! Decides which messages of a queue a subscription gets: by the tag hashes in the consume queue,
 //! or by the properties of the records.
 
-use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -52,17 +51,6 @@ pub(crate) enum MessageFilter {
         filters: Arc<FilterRegistry>,
         group: Arc<str>,
     },
-}
-
-impl fmt::Debug for MessageFilter {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::All => f.write_str("All"),
-            Self::Tags(codes) => f.debug_tuple("Tags").field(codes).finish(),
-            Self::Sql(filter, _) => f.debug_tuple("Sql").field(&filter.expression()).finish(),
-            Self::Retried { group, .. } => f.debug_tuple("Retried").field(group).finish(),
-        }
-    }
 }
 
 impl MessageFilter {

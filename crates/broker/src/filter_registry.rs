@@ -1,6 +1,6 @@
 //! The table of SQL filters that heartbeats, pulls and the timed work share.
 
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use skua_protocol::body::SubscriptionData;
@@ -9,7 +9,7 @@ use skua_protocol::quota::QuotaOwner;
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, json};
 
-use crate::clock::is_due;
+use crate::clock::WakeupTime;
 use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::sql92::CompiledFilter;
 use crate::sql92::bloom::{BloomFilter, GroupBitMapFilter};
@@ -22,8 +22,8 @@ pub(crate) struct FilterRegistry {
     table: Mutex<ConsumerFilters>,
     /// False while no group filters by SQL, so that other groups need not take the lock.
     any: AtomicBool,
-    /// When the file is written next; `i64::MAX` if there are no filters.
-    due: AtomicI64,
+    /// When the file is written next; never if there are no filters.
+    due: WakeupTime,
     file: ConfigFile,
 }
 
@@ -47,14 +47,10 @@ impl FilterRegistry {
         if let Some(loaded) = file.load(json::from_trusted)? {
             table.load(loaded, now);
         }
-        let any = !table.is_empty();
-        let due = if any { now.0 + SAVE_INTERVAL_MS } else { i64::MAX };
-        Ok(Self {
-            table: Mutex::new(table),
-            any: AtomicBool::new(any),
-            due: AtomicI64::new(due),
-            file,
-        })
+        let (any, due) = (AtomicBool::new(false), WakeupTime::off());
+        let registry = Self { table: Mutex::new(table), any, due, file };
+        registry.note_changed(&lock(&registry.table), now);
+        Ok(registry)
     }
 
     fn table(&self) -> Option<MutexGuard<'_, ConsumerFilters>> {
@@ -95,7 +91,7 @@ impl FilterRegistry {
     fn note_changed(&self, table: &ConsumerFilters, now: Millis) {
         if !table.is_empty() {
             self.any.store(true, Ordering::Release);
-            self.due.fetch_min(now.0 + SAVE_INTERVAL_MS, Ordering::Relaxed);
+            self.due.set(now.plus(SAVE_INTERVAL_MS));
         }
     }
 
@@ -148,16 +144,14 @@ impl FilterRegistry {
         has_members: impl Fn(&str) -> bool,
         now: Millis,
     ) -> Option<Millis> {
-        let due = self.due.load(Ordering::Relaxed);
-        if !is_due(Millis(due), SAVE_INTERVAL_MS, now) {
-            return (due != i64::MAX).then_some(Millis(due));
-        }
-        if let Err(error) = self.save(span_ms, has_members, now) {
-            skua_coverage::error!(%error, "filters of consumers not saved");
-        }
-        let next = self.table().map(|_| now.plus(SAVE_INTERVAL_MS));
-        self.due.store(next.map_or(i64::MAX, |next| next.0), Ordering::Relaxed);
-        next
+        self.due.run_due(SAVE_INTERVAL_MS, now, || {
+            if let Err(error) = self.save(span_ms, has_members, now) {
+                skua_coverage::error!(%error, "filters of consumers not saved");
+            }
+            if self.any.load(Ordering::Acquire) {
+                self.due.set(now.plus(SAVE_INTERVAL_MS));
+            }
+        })
     }
 
     /// Marks the filters of groups without members as dead, removes those that have been dead for

@@ -5,9 +5,7 @@ mod attempt;
 use std::sync::Arc;
 
 use bytestring::ByteString;
-use skua_protocol::body::{
-    EXPRESSION_TAG, SUBSCRIBE_ALL, SubscriptionData, SubscriptionGroupConfig,
-};
+use skua_protocol::body::{EXPRESSION_TAG, SUBSCRIBE_ALL, SubscriptionGroupConfig};
 use skua_protocol::request::{PopMessage, PopMessageResponse};
 use skua_protocol::service::{Peer, ServiceOutcome};
 use skua_protocol::{Command, Millis, names};
@@ -16,7 +14,7 @@ use tokio::sync::oneshot::{self, Receiver};
 use super::bounds::{READ_RETRY_DELAY_MS, high_watermark_of};
 use super::context::{HandlerOutcome, HandlerResult, RequestContext, check_kept};
 use super::fetching;
-use super::pull::filter::may_filter_by;
+use super::pull::filter::{filter_of_tags, may_filter_by};
 use crate::broker::Broker;
 use crate::error::{QueueUnavailable, RequestError};
 use crate::filter::{MessageFilter, SubscriptionTooLong};
@@ -262,12 +260,7 @@ fn filter(broker: &Broker, header: &PopMessage) -> Result<MessageFilter, Request
     SubscriptionTooLong::check(expression)?;
     let kind = header.exp_type.as_deref().unwrap_or(EXPRESSION_TAG);
     if kind.is_empty() || kind == EXPRESSION_TAG {
-        // Java: an expression that has only separators is an error.
-        if expression.split("||").all(str::is_empty) {
-            return Err(RequestError::BadSubscription);
-        }
-        let subscription = SubscriptionData::by_tags(&*header.topic, expression, Millis(0));
-        return Ok(MessageFilter::of(&subscription));
+        return filter_of_tags(expression);
     }
     // Java: pops are filtered without `enablePropertyFilter`, too. But a broker whose operator has
     // not allowed filters must not spend time on them.

@@ -24,12 +24,7 @@ pub(crate) fn filter_of_request(
     let kind = header.expression_type.as_deref().unwrap_or(EXPRESSION_TAG);
     let expression = header.subscription.as_deref().unwrap_or_default();
     if kind.is_empty() || kind == EXPRESSION_TAG {
-        let subscription = SubscriptionData::by_tags("", expression, Millis(header.sub_version));
-        // Java: an expression that has only separators is an error.
-        if !expression.is_empty() && expression.split("||").all(str::is_empty) {
-            return Err(RequestError::BadSubscription);
-        }
-        return Ok(MessageFilter::of(&subscription));
+        return filter_of_tags(expression);
     }
     if expression.is_empty() {
         return Err(RequestError::BadSubscription);
@@ -38,6 +33,14 @@ pub(crate) fn filter_of_request(
         consumer_filters::compile(kind, expression).map_err(RequestError::FilterSyntax)
     })?;
     Ok(sql_filter(broker, header, Some(Arc::new(compiled)), None))
+}
+
+pub(crate) fn filter_of_tags(expression: &str) -> Result<MessageFilter, RequestError> {
+    // Java: an expression that has only separators is an error.
+    if !expression.is_empty() && expression.split("||").all(str::is_empty) {
+        return Err(RequestError::BadSubscription);
+    }
+    Ok(MessageFilter::of(&SubscriptionData::by_tags("", expression, Millis(0))))
 }
 
 pub(crate) fn may_filter_by(broker: &Broker, kind: &str) -> Result<(), RequestError> {
