@@ -159,25 +159,19 @@ impl QueueLocks {
                 continue;
             }
             let queue_lock = table.groups.get_mut(group).and_then(|locks| locks.get_mut(&queue));
-            let is_new = match queue_lock {
-                Some(other) if *other.client != *client && !other.expired(now) => {
+            match queue_lock {
+                Some(own) if *own.client == *client => own.renewed = Some(now),
+                Some(other) if !other.expired(now) => {
                     tracing::debug!(group, ?queue, holder = %other.client, client, "queue is locked");
                     continue;
                 }
-                Some(own) if *own.client == *client => {
-                    own.renewed = Some(now);
-                    false
+                _ if !may_take(LOCKS_MAX, all, own) => continue,
+                _ => {
+                    (all, own) = (all + 1, own + 1);
+                    let queue_lock = QueueLock { client: client.into(), renewed: Some(now) };
+                    table.insert(group, queue.clone(), queue_lock);
+                    table.note(group, &queue);
                 }
-                _ => true,
-            };
-            if is_new && !may_take(LOCKS_MAX, all, own) {
-                continue;
-            }
-            if is_new {
-                (all, own) = (all + 1, own + 1);
-                let queue_lock = QueueLock { client: client.into(), renewed: Some(now) };
-                table.insert(group, queue.clone(), queue_lock);
-                table.note(group, &queue);
             }
             taken.push(queue);
         }

@@ -86,7 +86,7 @@ pub(crate) struct ConsumerHeartbeat<'a> {
 
 #[derive(Default)]
 struct ConsumerWriteState {
-    memberships: Memberships<QuotaPermit>,
+    memberships: Memberships,
     /// The last fingerprint of each group.
     fingerprints: HashMap<Arc<str>, i32>,
     /// The groups that subscribe to each topic.

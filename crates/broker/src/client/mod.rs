@@ -19,6 +19,7 @@ use std::sync::{Arc, Mutex};
 use skua_acl::forwarded;
 use skua_protocol::body::Connection;
 use skua_protocol::command::Language;
+use skua_protocol::quota::QuotaPermit;
 use skua_protocol::service::{ConnectionId, Peer};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis};
@@ -171,19 +172,14 @@ impl GroupMembers {
     }
 }
 
-/// The groups of each connection, with a value for each. It is one tree, because most connections
-/// have one group, and the smallest tree has room for eleven.
-struct Memberships<T>(BTreeMap<(ConnectionId, Arc<str>), T>);
+/// The groups of each connection, with the memory that each membership takes. It is one tree, because
+/// most connections have one group, and the smallest tree has room for eleven.
+#[derive(Default)]
+struct Memberships(BTreeMap<(ConnectionId, Arc<str>), QuotaPermit>);
 
-impl<T> Default for Memberships<T> {
-    fn default() -> Self {
-        Self(BTreeMap::new())
-    }
-}
-
-impl<T> Memberships<T> {
-    fn insert(&mut self, connection: ConnectionId, group: Arc<str>, value: T) {
-        self.0.insert((connection, group), value);
+impl Memberships {
+    fn insert(&mut self, connection: ConnectionId, group: Arc<str>, share: QuotaPermit) {
+        self.0.insert((connection, group), share);
     }
 
     fn remove(&mut self, connection: ConnectionId, group: &str) {

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use skua_acl::Authorizer;
 use skua_protocol::properties::{Properties, REPLY_TO_CLIENT};
-use skua_protocol::quota::{FairQuota, QuotaPermit};
+use skua_protocol::quota::FairQuota;
 use skua_protocol::service::ConnectionId;
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis};
@@ -25,11 +25,12 @@ type ProducersById = BTreeMap<(Arc<str>, ConnectionId), (Arc<GroupMember>, usize
 
 #[derive(Default)]
 struct ProducerWriteState {
-    memberships: Memberships<QuotaPermit>,
+    memberships: Memberships,
     bytes: FairQuota,
     next_scan: Option<Millis>,
 }
 
+#[derive(Default)]
 pub(crate) struct ProducerRegistry {
     groups: CopyOnWriteMap<GroupMembers>,
     /// For replies.
@@ -43,14 +44,7 @@ pub(crate) struct ProducerRegistry {
 
 impl ProducerRegistry {
     pub(crate) fn new(expire_after_ms: i64) -> Self {
-        Self {
-            groups: CopyOnWriteMap::default(),
-            clients: Mutex::default(),
-            requests: RequestOwners::default(),
-            writer: Mutex::default(),
-            expire_after_ms,
-            turn: AtomicUsize::new(0),
-        }
+        Self { expire_after_ms, ..Self::default() }
     }
 
     pub(crate) fn get(&self, group: &str) -> Option<Arc<GroupMembers>> {

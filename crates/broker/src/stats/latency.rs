@@ -31,10 +31,7 @@ pub(crate) struct LatencyHistogram {
 
 impl LatencyHistogram {
     pub(crate) fn add(&self, ms: u64) {
-        let step = LATENCY_BUCKETS
-            .iter()
-            .position(|(end, _)| ms <= *end)
-            .unwrap_or(LATENCY_BUCKETS.len() - 1);
+        let step = LATENCY_BUCKETS.partition_point(|(end, _)| *end < ms);
         self.counts[step].fetch_add(1, Ordering::Relaxed);
         if ms > self.max_ms() {
             self.max_ms.fetch_max(ms, Ordering::Relaxed);
