@@ -183,8 +183,6 @@ pub(crate) enum RequestError {
     OffsetOfLostMessage { offset: i64, end: i64 },
     #[error("service not available now: {0} is being deleted; try again")]
     BeingDeleted(String),
-    #[error("{0}")]
-    Raft(String),
     #[error("the master role was not handed over: {0}")]
     NotHandedOver(String),
     #[error("the master role was not taken over: {0}")]
@@ -373,7 +371,7 @@ pub(crate) enum RequestError {
     #[error("The username is blank")]
     BlankUser,
     #[error(transparent)]
-    Users(AclTableError),
+    Users(#[from] AclTableError),
     #[error("users and rules would take {len} bytes, which is too long")]
     UsersTooLong { len: usize },
     #[error("`{0}` is not a set of offsets")]
@@ -473,12 +471,6 @@ impl From<UserChangeError> for RequestError {
             UserChangeError::TooLong { len } => Self::UsersTooLong { len },
             UserChangeError::OtherKey => Self::Other(error.to_string()),
         }
-    }
-}
-
-impl From<AclTableError> for RequestError {
-    fn from(error: AclTableError) -> Self {
-        Self::Users(error)
     }
 }
 

@@ -167,7 +167,6 @@ impl RequestError {
             | E::Forward { .. }
             | E::MasterUnreachable { .. }
             | E::NotCommitted
-            | E::Raft(_)
             | E::NotHandedOver(_)
             | E::NotTakenOver(_)
             | E::ClientTooOld { .. }

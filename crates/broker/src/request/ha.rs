@@ -233,7 +233,7 @@ pub(crate) fn escaped(call: &RequestContext<'_>, request: Command) -> HandlerRes
 
 /// Does what operators ask of the group.
 pub(crate) fn raft_control(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
-    Ok(ask_node(call.broker, RoleRequest::Raft(request.header()?), RequestError::Raft))
+    Ok(ask_node(call.broker, RoleRequest::Raft(request.header()?), RequestError::Other))
 }
 
 /// Hands this master's role to a slave, for an operator.

@@ -54,8 +54,7 @@ pub(crate) fn handle(broker: &Broker, topic: &str, slot: i64, unique_id: &str) -
 }
 
 fn decode(text: &str) -> Option<String> {
-    let text = String::from_utf8(BASE64.decode(text).ok()?).ok()?;
-    text.starts_with(HANDLE_VERSION).then_some(text)
+    String::from_utf8(BASE64.decode(text).ok()?).ok()
 }
 
 fn parse(text: &str) -> Option<RecallHandle<'_>> {

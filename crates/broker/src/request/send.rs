@@ -287,6 +287,9 @@ impl SendRequest<'_> {
             TargetQueue { topic: header.topic, queue, filter_type: topic.config.topic_filter_type };
         let dead = self.dead_letter_topic(header)?;
         let mut message = IncomingMessage::read(given, dead.is_some())?;
+        // Java: clients before 4.6.1 keep the mark of half messages on messages that they send back.
+        let is_old_retry = header.reconsume_times.unwrap_or(0) > 0 && message.delay_level > 0;
+        message.half &= !is_old_retry;
         // The mapping of a static topic has chosen the queue, and consumers read no other.
         if let Some(priority) = message.priority
             && self.broker.tables.static_topics.get(header.topic).is_none()
@@ -333,18 +336,19 @@ impl SendRequest<'_> {
         for (name, value) in appended {
             message.append(name, value);
         }
-        let answered_queue = target.queue;
+        let TargetQueue { topic: real_topic, queue: real_queue, .. } = target;
+        let by_timer = || {
+            let given = Properties::new(given);
+            self.broker.delays().by_timer(settings, given, real_topic, real_queue, self.now)
+        };
         let transaction = header.sys_flag & FLAG_TRANSACTION_MASK;
         let mut timer_slot = None;
         let mut recall_handle = None;
-        let half = message.half && !is_old_retry(header, &message);
         let mut sys_flag = header.sys_flag;
-        if half {
+        if message.half {
             // The delay starts at the commit. Check it now, so that the producer gets the error.
             if message.timer && message.delay_level <= 0 {
-                let given = Properties::new(given);
-                let TargetQueue { topic, queue, .. } = target;
-                self.broker.delays().by_timer(settings, given, topic, queue, self.now)?;
+                by_timer()?;
             }
             message.append(properties::TRANSACTION_ID, unique_id);
             message.append(properties::REAL_TOPIC, target.topic);
@@ -360,9 +364,7 @@ impl SendRequest<'_> {
                 }
                 Some(self.broker.delays().by_level(level, target.topic, target.queue))
             } else if message.timer {
-                let given = Properties::new(given);
-                let TargetQueue { topic, queue, .. } = target;
-                self.broker.delays().by_timer(settings, given, topic, queue, self.now)?
+                by_timer()?
             } else {
                 None
             };
@@ -393,7 +395,7 @@ impl SendRequest<'_> {
         };
         self.limit(settings, topic, 1)?;
         let receipt = self.append(&record, message.waits)?;
-        if half {
+        if message.half {
             let offset = receipt.queue_offset.0;
             self.broker.transactions.half_stored(&self.broker.clock, offset, settings, self.now);
         }
@@ -412,7 +414,7 @@ impl SendRequest<'_> {
         }
         let answer = SendResponseHeader {
             msg_id: &offset_id(self.broker.identity.store_host, receipt.physical_offset),
-            queue_id: answered_queue,
+            queue_id: real_queue,
             queue_offset: receipt.queue_offset.0 as i64,
             transaction_id: Some(unique_id),
             recall_handle: recall_handle.as_deref(),
@@ -484,8 +486,7 @@ impl SendRequest<'_> {
         if topic.config.is_compacted() && !message.has_keys {
             return Err(RequestError::KeyMissing);
         }
-        let half = message.half && !is_old_retry(header, message);
-        if half && settings.broker.reject_transaction_message {
+        if message.half && settings.broker.reject_transaction_message {
             return Err(RequestError::TransactionsRejected { ip: self.broker.identity.ip.clone() });
         }
         let is_inner_batch = header.sys_flag & FLAG_INNER_BATCH != 0;
@@ -556,11 +557,6 @@ impl SendRequest<'_> {
             ..NewRecord::own(header.topic, queue_id(queue), host, born)
         }
     }
-}
-
-/// Java: clients before 4.6.1 keep the mark of half messages on messages that they send back.
-fn is_old_retry(header: &SendHeader<'_>, message: &IncomingMessage<'_>) -> bool {
-    header.reconsume_times.unwrap_or(0) > 0 && message.delay_level > 0
 }
 
 /// How many retries a message may have before it goes to the dead letter topic.

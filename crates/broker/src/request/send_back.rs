@@ -104,8 +104,7 @@ pub(crate) fn send_back(call: &RequestContext<'_>, request: Command) -> HandlerR
     broker.stats().count_send_back(first_topic, group);
     if !dead {
         broker.stats().count_retry(first_topic, group);
-    }
-    if dead {
+    } else {
         broker.stats().count_dead_letter(first_topic, group);
         skua_coverage::info!(
             group,
