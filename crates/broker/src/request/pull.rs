@@ -563,17 +563,14 @@ fn ask_again(broker: &Broker, pull: &PullRequest, cause: QueueUnavailable, now: 
         _ => end_of(broker, &pull.topic.config.topic_name, pull.queue.0 as i32),
     };
     let Ok(end) = end else { return RequestError::from(QueueUnavailable::Unreadable).answer() };
-    let again = PullResult {
-        code: ResponseCode::PullRetryImmediately,
-        status: ReadStatus::NoMatchedMessage.name(),
+    let again = ReadResult {
+        status: ReadStatus::NoMatchedMessage,
         next_offset: pull.from,
-        min_offset: 0,
         max_offset: end.max(pull.from),
-        count: 0,
-        bytes: 0,
-        is_far_behind: false,
+        ..ReadResult::default()
     };
-    answer(broker, pull, &again, now).with_remark(cause.to_string())
+    let code = ResponseCode::PullRetryImmediately;
+    answer(broker, pull, code, again, now).with_remark(cause.to_string())
 }
 
 /// Like [`ask_again`], after a delay if the pull may wait or asks for held messages.
@@ -614,17 +611,14 @@ fn sent_to(
 ) -> Command {
     let topic = &pull.topic.config.topic_name;
     let queue = pull.queue.0 as i32;
-    let moved = PullResult {
-        code: code_of(how, pull.from),
-        status: how.name(),
+    let moved = ReadResult {
+        status: how,
         next_offset: offset,
         min_offset: min_of(broker, topic, queue),
         max_offset: end_of(broker, topic, queue).unwrap_or(offset),
-        count: 0,
-        bytes: 0,
-        is_far_behind: false,
+        ..ReadResult::default()
     };
-    answer(broker, pull, &moved, now)
+    answer(broker, pull, code_of(how, pull.from), moved, now)
 }
 
 fn read(broker: &Broker, pull: &PullRequest) -> Result<ReadResult, PendingRead> {
@@ -679,50 +673,36 @@ fn answer_of(broker: &Broker, pull: &PullRequest, read: ReadResult, now: Millis)
         end.is_ok_and(|end| pull.from as u64 <= end.0)
     };
     let is_ahead = is_beyond && pull.from > 0 && (broker.role.is_slave() || is_in_log());
-    let found = PullResult {
-        code: if is_ahead { ResponseCode::PullNotFound } else { code_of(read.status, pull.from) },
-        status: read.status.name(),
-        next_offset: if is_ahead { pull.from } else { read.next_offset },
-        min_offset: read.min_offset,
-        max_offset: read.max_offset,
-        count: read.count,
-        bytes: read.body.len() as u64,
-        is_far_behind: read.suggest_slave,
-    };
-    answer(broker, pull, &found, now).with_body(read.body)
+    let code = if is_ahead { ResponseCode::PullNotFound } else { code_of(read.status, pull.from) };
+    let next_offset = if is_ahead { pull.from } else { read.next_offset };
+    answer(broker, pull, code, ReadResult { next_offset, ..read }, now)
 }
 
-/// The outcome of a pull.
-struct PullResult {
+fn answer(
+    broker: &Broker,
+    pull: &PullRequest,
     code: ResponseCode,
-    status: &'static str,
-    next_offset: i64,
-    min_offset: i64,
-    max_offset: i64,
-    count: u32,
-    bytes: u64,
-    is_far_behind: bool,
-}
-
-fn answer(broker: &Broker, pull: &PullRequest, found: &PullResult, now: Millis) -> Command {
+    found: ReadResult,
+    now: Millis,
+) -> Command {
     let group = &*pull.group;
     let topic = &pull.topic.config;
     let queue = pull.queue.0 as i32;
     broker.tables.offsets.note_pull(pull.group_queue().into(), found.next_offset);
-    let got = Traffic { queue, messages: u64::from(found.count), bytes: found.bytes };
+    let got = Traffic { queue, messages: u64::from(found.count), bytes: found.body.len() as u64 };
     broker.count_consumed(&pull.topic, &group.group_name, got, pull.began, now);
 
     // A broker that forwards requests to the master serves consumers itself. A consumer with an old
     // route takes this broker for the master and would come straight back.
     let sent_back = broker.role.is_slave()
         && !broker.role.forwards_to_master()
-        && !found.is_far_behind
+        && !found.suggest_slave
         && broker.slave().sees_master();
-    let code = match found.code {
+    let code = match code {
         ResponseCode::PullNotFound if sent_back => ResponseCode::PullRetryImmediately,
         code => code,
     };
-    let suggested = match (broker.settings().broker.slave_read_enable, found.is_far_behind) {
+    let suggested = match (broker.settings().broker.slave_read_enable, found.suggest_slave) {
         (false, _) => MASTER_ID,
         // Java: a slave sends consumers that are not far behind back to the master, as long as
         // there is one.
@@ -740,18 +720,19 @@ fn answer(broker: &Broker, pull: &PullRequest, found: &PullResult, now: Millis) 
         group_sys_flag: Some(group.group_sys_flag),
         forbidden_type: None,
     };
-    if found.code == ResponseCode::PullOffsetMoved {
+    if code == ResponseCode::PullOffsetMoved {
         skua_coverage::info!(
             group = %group.group_name,
             topic = %topic.topic_name,
             queue = pull.queue.0,
             asked = pull.from,
             next = found.next_offset,
-            status = found.status,
+            status = found.status.name(),
             "a pull goes on at another offset"
         );
     }
-    Command::response(code).with_header(&header).with_remark(found.status)
+    let answer = Command::response(code).with_header(&header).with_remark(found.status.name());
+    answer.with_body(found.body)
 }
 
 fn code_of(status: ReadStatus, from: i64) -> ResponseCode {
