@@ -302,7 +302,7 @@ impl MasterSwitch {
         let mut has_failed = false;
         while let Err(error) = self.save(BrokerRole::Slave, id).await {
             if !std::mem::replace(&mut has_failed, true) {
-                skua_coverage::error!(error, "the role for the next start cannot be saved");
+                skua_coverage::error!(error, "the role of slave cannot be saved again");
             }
             self.runtime.sleep(RETRY_DELAY).await;
         }

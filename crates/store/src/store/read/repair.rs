@@ -102,7 +102,7 @@ impl Store {
             return Err(WouldBlock);
         }
         Ok(self.queues.heal_entries(queue, wrong).unwrap_or_else(|cause| {
-            skua_coverage::warn!(%cause, "damaged queue entries cannot be rebuilt");
+            skua_coverage::warn!(%cause, "damaged entries of a batch queue cannot be rebuilt");
             false
         }))
     }
