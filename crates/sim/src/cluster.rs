@@ -170,6 +170,9 @@ impl Cluster {
         if plan.has(Feature::Replies) {
             world.spawn(OPERATOR_TASK_OWNER, reply::exchange_replies(self.clone()));
         }
+        if plan.has(Feature::Assignments) {
+            world.spawn(OPERATOR_TASK_OWNER, pop::ask_for_assignments(self.clone()));
+        }
         if plan.has(Feature::Bulk) {
             let (client, ms) = (Client::new(route), plan.faulty_ms);
             world.spawn(

@@ -14,7 +14,7 @@ use skua_store::disk::{
 };
 use skua_store::{Disk, WriteMethod};
 
-use self::FailingCalls::{Opens, Reads, Writes};
+use self::FailingCalls::{Lists, Opens, Reads, Removals, WholeReads, WholeWrites, Writes};
 use crate::planted::InjectedBug;
 
 #[derive(Debug, Default)]
@@ -57,12 +57,38 @@ pub(crate) enum FailingCalls {
     Reads,
     /// `EIO` for writes and for changes of folders.
     Writes,
+    /// `EIO` only for the reads of whole files, such as those of tables.
+    WholeReads,
+    /// `EIO` only for the writes of whole files.
+    WholeWrites,
+    /// `EIO` only for the reads of folders.
+    Lists,
+    /// `EIO` only for the deletion of files and folders.
+    Removals,
+}
+
+/// A random part of all kinds of files, also of those that do not exist yet. Paths that differ only in
+/// their digits are of one kind.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FileKinds {
+    pub one_in: u64,
+    pub salt: u64,
+}
+
+impl FileKinds {
+    fn has(self, path: &Path) -> bool {
+        let letters = path.as_os_str().as_encoded_bytes().iter().filter(|it| !it.is_ascii_digit());
+        let hash = letters.fold(self.salt, |hash, byte| Random(hash ^ u64::from(*byte)).number());
+        hash.is_multiple_of(self.one_in)
+    }
 }
 
 #[derive(Debug)]
 pub(crate) struct CallFault {
     pub calls: FailingCalls,
     pub below: PathBuf,
+    /// `None` for all files below that path.
+    pub files: Option<FileKinds>,
     pub one_in: u64,
     pub dice: Random,
 }
@@ -79,12 +105,20 @@ impl CallErrors {
         lock(&self.0).is_some()
     }
 
+    /// True if the page cache must not hide the failing reads of this file.
+    fn bypasses_cache(&self, path: &Path) -> bool {
+        let fault = lock(&self.0);
+        let files = fault.as_ref().filter(|it| it.calls == Reads).and_then(|it| it.files);
+        files.is_some_and(|files| files.has(path))
+    }
+
     fn check(&self, call: &'static str, kinds: &[FailingCalls], path: &Path) -> DiskResult<()> {
         const EIO: i32 = 5;
         const EMFILE: i32 = 24;
-        if let Some(CallFault { calls, below, one_in, dice }) = &mut *lock(&self.0)
+        if let Some(CallFault { calls, below, files, one_in, dice }) = &mut *lock(&self.0)
             && kinds.contains(calls)
             && path.starts_with(below)
+            && files.is_none_or(|files| files.has(path))
             && dice.one_in(*one_in)
         {
             let number = if *calls == Opens { EMFILE } else { EIO };
@@ -127,13 +161,13 @@ impl Disk for ProcessDisk {
     }
 
     fn write_whole(&self, path: &Path, content: &[u8]) -> DiskResult<()> {
-        self.errors.check("write", &[Opens, Writes], path)?;
+        self.errors.check("write", &[Opens, Writes, WholeWrites], path)?;
         self.cache.load(path);
         self.disk.write_whole(path, content)
     }
 
     fn read_whole(&self, path: &Path) -> DiskResult<Option<Vec<u8>>> {
-        self.errors.check("read", &[Opens, Reads], path)?;
+        self.errors.check("read", &[Opens, Reads, WholeReads], path)?;
         self.cache.load(path);
         self.disk.read_whole(path)
     }
@@ -156,17 +190,17 @@ impl Disk for ProcessDisk {
     }
 
     fn list(&self, dir: &Path) -> DiskResult<Vec<DirectoryEntry>> {
-        self.errors.check("list", &[Opens, Reads], dir)?;
+        self.errors.check("list", &[Opens, Reads, Lists], dir)?;
         self.disk.list(dir)
     }
 
     fn remove(&self, path: &Path) -> DiskResult<()> {
-        self.errors.check("remove", &[Writes], path)?;
+        self.errors.check("remove", &[Writes, Removals], path)?;
         self.disk.remove(path)
     }
 
     fn remove_dir(&self, dir: &Path) -> DiskResult<()> {
-        self.errors.check("remove", &[Opens, Writes], dir)?;
+        self.errors.check("remove", &[Opens, Writes, Removals], dir)?;
         self.disk.remove_dir(dir)
     }
 
@@ -222,7 +256,7 @@ impl DiskFile for ProcessFile {
     }
 
     fn read_cached(&self, into: &mut [u8], offset: u64) -> DiskResult<()> {
-        if self.cache.has(self.path()) {
+        if self.cache.has(self.path()) && !self.errors.bypasses_cache(self.path()) {
             return self.file.read_cached(into, offset);
         }
         // The simulated disk never has the second page, so this returns `WouldBlock`.

@@ -20,7 +20,7 @@ use crate::client::admin::AdminClient;
 use crate::client::{Client, TIMEOUT_MS, grpc, witness};
 use crate::cluster::Cluster;
 use crate::damage::{COMMIT_LOG, DamageInjector, any_file};
-use crate::disk::{CallFault, FailingCalls};
+use crate::disk::{CallFault, FailingCalls, FileKinds};
 use crate::machine::Machine;
 use crate::operator::Operator;
 use crate::plan::{ConsumeMode, Fault, Feature, log_uniform};
@@ -96,11 +96,13 @@ impl FaultInjector {
             self.cluster.servers.brokers().iter().for_each(|it| it.fail_config_writes());
         }
         if plan.has(Feature::FaultsFromStart) {
+            self.make_disks_flaky(plan.faulty_ms.min(3000));
             world.sleep(self.duration(1000)).await;
             world.fork(self.incident(&plan.faults)).await;
         }
         world.within(EXTRA_WAIT_MS_MAX, self.cluster.until_ready()).await;
         let end = world.now().plus(plan.faulty_ms);
+        self.make_disks_flaky(plan.faulty_ms);
         while world.now() < end {
             world.sleep(world.between(1, 2 * plan.fault_every_ms)).await;
             world.fork(self.incident(&plan.faults)).await;
@@ -136,6 +138,25 @@ impl FaultInjector {
             if !self.is_done() {
                 self.take_down(&machine, Some(CrashKind::Process), self.duration(1000)).await;
             }
+        }
+    }
+
+    /// With [`Feature::FlakyDisks`], some kinds of calls fail at each broker for `ms` milliseconds. The
+    /// kinds change a few times. So a fault is already there when a rare call comes.
+    fn make_disks_flaky(&self, ms: i64) {
+        if !self.cluster.plan.has(Feature::FlakyDisks) {
+            return;
+        }
+        let (world, ends) = (self.world(), self.world().now().plus(ms));
+        for machine in self.cluster.servers.brokers() {
+            let own = world.clone();
+            let phases = world.fork(async move {
+                while own.now() < ends {
+                    let phase_ms = own.between(1 + ms / 4, ms / 2).min(ends.since(own.now()));
+                    machine.fail_calls(fault_by_kind(&own), phase_ms).await;
+                }
+            });
+            world.spawn(OPERATOR_TASK_OWNER, phases);
         }
     }
 
@@ -313,6 +334,7 @@ impl FaultInjector {
                 let server = proxy.clone().unwrap_or_else(|| world.pick(controllers));
                 return self.take_down(&server, (!world.one_in(3)).then_some(any_crash), ms).await;
             }
+            Fault::RequestsLost => return self.lose_requests(ms).await,
             Fault::MasterGoesDark => return self.go_dark(machine).await,
             Fault::BucketFails => {
                 use BucketHealth::{Down, Flaky, Good, Refuses, Silent};
@@ -356,7 +378,7 @@ impl FaultInjector {
         let world = self.world();
         let (calls, below) = (world.pick(&[Opens, Reads, Writes]), world.pick(paths));
         let (one_in, dice) = (world.pick(&[1, 3, 20]), Random(world.below(u64::MAX)));
-        CallFault { calls, below, one_in, dice }
+        CallFault { calls, below, files: None, one_in, dice }
     }
 
     /// Lets the calls for one file or folder fail. A stop and a start then get as far as to that path.
@@ -496,6 +518,19 @@ impl FaultInjector {
         }
     }
 
+    /// Drops some kinds of the proxy's requests. So a call fails also between two of its requests.
+    async fn lose_requests(&self, ms: i64) {
+        let (world, Cluster { servers, route, .. }) = (self.world(), &*self.cluster);
+        let (Some(proxy), ports) = (&servers.proxy, &route.site.ports) else { return };
+        let mut codes = BTreeSet::from_iter(ports.received.borrow().keys().map(|(_, code)| *code));
+        codes.retain(|_| world.one_in(3));
+        servers.brokers().iter().for_each(|it| it.note_impairment(Impairment::Network, ms));
+        self.cluster.note(EventKind::Note(format!("only the proxy's requests {codes:?}")));
+        ports.dropped.borrow_mut().extend(codes.iter().map(|code| (proxy.host.ip, *code)));
+        world.sleep(ms).await;
+        ports.dropped.borrow_mut().retain(|(_, code)| !codes.contains(code));
+    }
+
     fn separate(&self, one: IpAddr, other: IpAddr, ms: i64) {
         let network = &self.cluster.route.site.ports.network;
         network.cut(one, other, ms);
@@ -519,6 +554,26 @@ impl FaultInjector {
         world.sleep(2000).await;
         successor.start();
     }
+}
+
+/// Draws the kind of call and the kinds of files, so that rare calls fail as often as common ones.
+fn fault_by_kind(world: &SimExecutor) -> CallFault {
+    use FailingCalls::{Lists, Opens, Reads, Removals, WholeReads, WholeWrites, Writes};
+    let calls = world.pick(&[
+        Opens,
+        Reads,
+        Reads,
+        Writes,
+        WholeReads,
+        WholeWrites,
+        WholeWrites,
+        Lists,
+        Removals,
+    ]);
+    // A start gets to its later calls only if few kinds of files fail.
+    let files = FileKinds { one_in: world.pick(&[1, 3, 3, 10]), salt: world.below(u64::MAX) };
+    let (one_in, dice) = (world.pick(&[1, 1, 3]), Random(world.below(u64::MAX)));
+    CallFault { calls, below: "/".into(), files: Some(files), one_in, dice }
 }
 
 /// The content of `consumerOffset.json`, with one added to each offset.

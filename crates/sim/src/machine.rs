@@ -585,11 +585,13 @@ impl Machine {
         // The guarantees are those of a full disk that may also miss its flushes.
         self.note_impairment(Impairment::DiskFull, ms);
         self.note_impairment(Impairment::FlushStall, ms);
+        let kinds = fault.files.map(|it| format!(", for one in {} kinds of files", it.one_in));
         self.note(EventKind::Note(format!(
-            "only one in {} {:?} below {}",
+            "only one in {} {:?} below {}{}",
             fault.one_in,
             fault.calls,
-            fault.below.display()
+            fault.below.display(),
+            kinds.unwrap_or_default()
         )));
         self.has_bad_disk.set(true);
         self.host.errors.set(Some(fault));

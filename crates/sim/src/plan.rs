@@ -73,6 +73,8 @@ pub enum Fault {
     /// The disk of a controller or a name server is full, or its calls fail.
     ServerDiskFails,
     ProxyRestarts,
+    /// Some kinds of the proxy's requests never arrive.
+    RequestsLost,
     /// One of the masters behind a proxy has no power for 20 s.
     MasterGoesDark,
     /// The object store fails, is silent, or refuses the credentials.
@@ -231,6 +233,10 @@ pub enum Feature {
     NeedlessKeys,
     /// One member of a group leads whenever it can.
     PreferredLeader,
+    /// Beside all other faults, some kinds of calls to some kinds of files fail at each broker.
+    FlakyDisks,
+    /// A consumer asks the broker for its queues, so the broker needs routes.
+    Assignments,
 }
 
 /// The way in which a group consumes.
@@ -398,6 +404,8 @@ const INDEPENDENT_FAULTS: [(Fault, u64, u64); 3] = [
 
 /// One in this many plans has some of the extras, and the number of the stream that decides it.
 const EXTRAS: (u64, u64) = (4, 239_192);
+/// The same for the plans that aim at rare steps. These always have some of the extras, too.
+const RARE_STEPS: (u64, u64) = (7, 302_891);
 
 fn draw_independently<T: Copy>(seed: u64, rows: &[(T, u64, u64)]) -> impl Iterator<Item = T> {
     rows.iter().filter_map(move |&(item, odds, stream)| {
@@ -423,11 +431,20 @@ impl SimulationPlan {
         let number = seed % PLAN_COUNT;
         let brokers = BrokerTopology::BY_LAST_DIGIT[(seed % 10) as usize];
         let mut plan = Self { seed, ..Self::of_brokers(brokers, number) };
+        let mut is_short = Random(number).one_in(2);
+        let dice = &mut Random(number ^ Random(RARE_STEPS.1).number());
+        let has_rare_steps = dice.one_in(RARE_STEPS.0);
+        if has_rare_steps {
+            plan.draw_rare_steps(dice);
+            // That pays for the last copy. In these two modes, the rare steps follow long waits.
+            let waits = matches!(brokers, BrokerTopology::ActingPair | BrokerTopology::Controlled);
+            is_short |= !waits && dice.one_in(2);
+        }
         let dice = &mut Random(number ^ Random(EXTRAS.1).number());
-        if dice.one_in(EXTRAS.0) {
+        if dice.one_in(EXTRAS.0) || has_rare_steps {
             plan.draw_extras(dice);
         }
-        if Random(number).one_in(2) { plan.shortened() } else { plan }
+        if is_short { plan.shortened() } else { plan }
     }
 
     /// The plan of a seed, first with the same faults and several timings, and then with other faults.
@@ -525,12 +542,37 @@ impl SimulationPlan {
         }
     }
 
+    /// Adds faults that are drawn by the kind of call, or faults that would seldom meet by chance.
+    fn draw_rare_steps(&mut self, dice: &mut Random) {
+        use {BrokerTopology::*, Fault::*, Feature::*};
+        self.features.extend([Assignments, LastCopy]);
+        let needs_good_disks =
+            |fault: &Fault| fault.is_scripted() || matches!(fault, FileDamage | DrainUndone);
+        match self.brokers {
+            Proxied => self.faults.extend([RequestsLost; 2]),
+            Group if dice.one_in(4) => self.faults.extend([DiskFull, CutOff]),
+            Controlled if dice.one_in(4) => {
+                self.faults.extend([AllCrash; 2]);
+                self.conf += "maxWaitForReplicasMillis=5000\n";
+            }
+            _ if self.fault_ms_max > 25_000 || self.faults.iter().any(needs_good_disks) => {}
+            _ => {
+                self.features.push(FlakyDisks);
+                self.features.extend(dice.one_in(2).then_some(FaultsFromStart));
+                // Many rare calls are part of a stop or a start.
+                self.faults.push(Restart);
+            }
+        }
+        self.remove_conflicts();
+    }
+
     /// Adds rare clients, faults and mistakes. Each has its odds, and a condition under which the guarantees hold.
     fn draw_extras(&mut self, dice: &mut Random) {
         use {BrokerTopology::*, Fault::*, Feature::*};
         let lacks = |faults: &[Fault]| !faults.iter().any(|it| self.faults.contains(it));
         let is_pair = matches!(self.brokers, Pair | AsyncPair);
-        let keeps_copies = lacks(&[FileDamage, CopyLost, PromotedByHand, CopyRestored]);
+        let keeps_copies =
+            lacks(&[FileDamage, CopyLost, PromotedByHand, CopyRestored]) && !self.has(FlakyDisks);
         let keeps_files = ![ObjectStore, FilesExpire, ExpiredStart].iter().any(|it| self.has(*it));
         let features = [
             // A drain waits for the tenant's groups, and only an operator heals its queues.

@@ -5,17 +5,18 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use skua_checker::{Anomaly, EventKind, MessageId};
-use skua_protocol::body::ConsumeType;
+use skua_protocol::body::{ConsumeType, QueryAssignmentBody};
 use skua_protocol::properties::POP_CK;
 use skua_protocol::record::Message;
 use skua_protocol::request::{
     AckMessage, ChangeMessageInvisibleTime, ChangeMessageInvisibleTimeResponse, PopMessage,
-    PopMessageResponse,
+    PopMessageResponse, QueryAssignment,
 };
-use skua_protocol::{Command, ResponseCode};
+use skua_protocol::{Command, ResponseCode, json};
 
 use super::push::CONSUME_FAILURES_MAX;
 use super::{Client, HEARTBEAT_INTERVAL_MS, TIMEOUT_MS, invisible_time};
+use crate::cluster::Cluster;
 use crate::planted::InjectedBug;
 
 const LONG_POLL_TIMEOUT_MS: i64 = 15_000;
@@ -244,5 +245,22 @@ impl Receipt {
             "2" => format!("%RETRY%{group}+{}", message.topic),
             _ => message.topic.to_string(),
         }
+    }
+}
+
+/// Asks for a group's queues again and again, as a consumer does that lets the broker assign them.
+pub(crate) async fn ask_for_assignments(cluster: Rc<Cluster>) {
+    let (client, plan) = (Client::new(&cluster.route), &cluster.plan);
+    while !cluster.sending_ends.get() {
+        let asked = QueryAssignmentBody {
+            client_id: client.id(),
+            consumer_group: client.world.pick(&plan.groups).name,
+            strategy_name: "AVG".to_owned(),
+            topic: client.world.pick(&plan.topics).0,
+            ..QueryAssignmentBody::default()
+        };
+        let request = Command::request(&QueryAssignment {}).with_body(json::to_vec(&asked));
+        let _ = client.link.call(request, TIMEOUT_MS).await;
+        client.world.pause(5000).await;
     }
 }

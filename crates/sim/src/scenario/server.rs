@@ -201,7 +201,8 @@ impl Server {
     }
 
     fn fail_calls(&self, calls: FailingCalls, below: &'static str, ms: i64) {
-        let fault = CallFault { calls, below: below.into(), one_in: 1, dice: Random(0) };
+        let fault =
+            CallFault { calls, below: below.into(), files: None, one_in: 1, dice: Random(0) };
         let machine = self.machine.clone();
         self.sim.spawn(async move { machine.fail_calls(fault, ms).await });
         self.sim.sleep(1);

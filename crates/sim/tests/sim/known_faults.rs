@@ -195,9 +195,9 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         seed: Some(2000000004091),
         anomalies: &[Panic],
         matches: |it| {
-            [Fault::FileDamage, Fault::FileLost, Fault::CallsFail]
-                .iter()
-                .any(|fault| it.plan.faults.contains(fault))
+            let faults = [Fault::FileDamage, Fault::FileLost, Fault::CallsFail];
+            (faults.iter().any(|fault| it.plan.faults.contains(fault))
+                || it.plan.has(Feature::FlakyDisks))
                 && it.says("has deadlines, and waits for a sync of /store/commitlog")
         },
     },
