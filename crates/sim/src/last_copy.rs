@@ -238,7 +238,7 @@ impl LastCopyCheck {
                 .or_default()
                 .push(at..at + record.size() as u64);
         };
-        store.walk(store.min_physical_offset(), &mut note).ok()?;
+        store.walk(store.min_physical_offset(), store.visible(), &mut note).ok()?;
         records.entry(TOPIC.to_owned()).or_default();
         Some(Vec::from_iter(records))
     }

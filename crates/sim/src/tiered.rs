@@ -107,7 +107,7 @@ impl LogSnapshot {
                 );
             }
         };
-        store.walk(store.min_physical_offset(), &mut note).ok()?;
+        store.walk(store.min_physical_offset(), store.visible(), &mut note).ok()?;
         let bulk_end = store.end_of_queue(BULK_TOPIC, QueueId(0)).ok()?.0;
         let (last, bytes) = records.last_key_value()?;
         // With `SYNC_FLUSH`, the walk ends at the flushed offset.

@@ -1,7 +1,6 @@
 //! The sockets and tasks of replication. A master sends its log to its slaves. A slave follows its
 //! master. The tasks follow the broker's role when it changes.
 
-mod divergence;
 mod epoch_log;
 mod epoch_truncation;
 pub(super) mod from_slaves;

@@ -13,16 +13,15 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use skua_config::SlaveRefill;
 use skua_ha::{
-    DivergenceProbe, DivergenceSearch, LogRange, ProbeAction, ProbeResult, SlaveLinkOptions,
+    COMPARED_TAIL_LEN, Divergence, DivergenceProbe, DivergenceSearch, LogRange, ProbeAction,
+    ProbeResult, SlaveLinkOptions,
 };
-use skua_protocol::record::Record;
 use skua_protocol::{Millis, PhysicalOffset};
-use skua_store::disk::{DiskFile, DiskResult, FileAllocation};
+use skua_store::disk::FileAllocation;
 use skua_store::{Disk, Store, aside_name};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::ReplicationState;
-use super::divergence::{SearchStep, TruncationSearch, walk_log};
 use super::link::{DisconnectReason, connect, tail};
 use crate::refill;
 
@@ -32,6 +31,10 @@ const CRASH_LOSS_WINDOW_MS: i64 = 60_000;
 const TRUNCATED_RANGE_FILE: &str = "truncated";
 /// The most folders with truncated records. The oldest ones are deleted.
 const TRUNCATION_BACKUPS_MAX: usize = 16;
+/// Bytes of the log that are copied at a time.
+const COPY_CHUNK_BYTES: u64 = 1 << 20;
+const NO_COMMON_RECORD_ERROR: &str = "the logs have no record in common. Decide which broker is \
+    right. Stop the other one, run `skua store set-aside` there, and start it as a slave";
 
 /// The result of the search.
 pub(super) enum TruncationPoint {
@@ -54,23 +57,30 @@ pub(super) async fn cut_back(
     master: LogRange,
 ) -> Result<TruncationPoint, DisconnectReason> {
     skua_coverage::mark!("a slave searches the last byte that it shares with its master");
-    let begin = move |store: &Store| Ok(TruncationSearch::begin(store, master)?);
-    let mut step = blocking(shared, begin).await?;
-    let (at, end) = loop {
-        let search = match step {
-            SearchStep::Ask(search) => search,
-            SearchStep::Truncate { at, end } => break (at, end),
-            SearchStep::Refused(why) => return Ok(TruncationPoint::Refused(Some(why))),
-            SearchStep::Nothing => return Ok(TruncationPoint::Later),
-        };
-        let result = match probe(shared, addr, &rules, search.divergence(), master).await {
-            Ok(result) => result,
+    let refused = |why: &str| Ok(TruncationPoint::Refused(Some(why.to_owned())));
+    let (min, end) =
+        (shared.store.min_physical_offset().0.max(master.min), shared.store.appended().0);
+    let starts =
+        blocking(shared, move |store| record_starts(store, min, end.min(master.end))).await?;
+    let Some(mut search) = DivergenceSearch::new(LogRange { min, end }, starts) else {
+        return refused(NO_COMMON_RECORD_ERROR);
+    };
+    let at = loop {
+        match probe(shared, addr, &rules, search.clone(), master).await {
+            Ok(ProbeResult::Found(Divergence::At(at))) => break at,
+            Ok(ProbeResult::Found(Divergence::Nowhere)) => return Ok(TruncationPoint::Later),
+            Ok(ProbeResult::Damaged(at)) => {
+                return refused(&format!(
+                    "both logs have the message at offset {at}, and one copy is damaged"
+                ));
+            }
+            Ok(ProbeResult::DiffersBefore) if search.further_back() => {}
+            Ok(ProbeResult::DiffersBefore) => return refused(NO_COMMON_RECORD_ERROR),
             Err(cause) => {
                 skua_coverage::info!(master = addr, %cause, "the offset where the logs start to differ is not found yet");
                 return Ok(TruncationPoint::Later);
             }
-        };
-        step = search.answered(result);
+        }
     };
     if shared.settings.store.slave_refill != SlaveRefill::Diverged {
         let ReplicationState { broker, replica_set, slaves, epoch_log, .. } = &**shared;
@@ -85,8 +95,9 @@ pub(super) async fn cut_back(
         // A master that was restored from an old copy must not make its slave drop days of messages.
         let own = broker.store_host();
         if blocking(shared, move |it| copied_span_ms(it, at, own)).await? > CRASH_LOSS_WINDOW_MS {
-            let why = "the master lacks more than a minute of records that this slave has copied";
-            return Ok(TruncationPoint::Refused(Some(why.to_owned())));
+            return refused(
+                "the master lacks more than a minute of records that this slave has copied",
+            );
         }
     }
     cut_at(shared, at, format!("the master's log has no records from {at} to {end}")).await?;
@@ -151,14 +162,41 @@ pub(super) async fn blocking<T: Send + 'static>(
 /// Milliseconds between the first and the last record from `at` on that another broker has stored.
 fn copied_span_ms(store: &Store, at: u64, own: SocketAddr) -> Result<i64, DisconnectReason> {
     let (mut first, mut span) = (None, 0);
-    walk_log::<DisconnectReason>(store, at, store.appended().0, &mut |_, bytes| {
-        if let Some(record) = Record::parse(bytes).ok().filter(|one| one.store_host() != own) {
+    store.walk(PhysicalOffset(at), store.appended(), &mut |record| {
+        if record.store_host() != own {
             let time = record.store_timestamp();
             span = time.since(*first.get_or_insert(time));
         }
-        Ok(())
     })?;
     Ok(span)
+}
+
+/// Some offsets at which records begin, in order: the starts of files and, in the last file, an
+/// offset about every [`COMPARED_TAIL_LEN`] bytes and the last one before `until`.
+fn record_starts(store: &Store, min: u64, until: u64) -> Result<Vec<u64>, DisconnectReason> {
+    let file_size = store.commit_log_file_size();
+    let last_file = until.saturating_sub(1) / file_size * file_size;
+    let first_file = min / file_size * file_size;
+    let mut starts = Vec::from_iter((first_file..=last_file).step_by(file_size as usize));
+    if first_file < last_file {
+        // The logs may differ in the first file already.
+        let size = store.log_bytes(PhysicalOffset(first_file), 4)?;
+        let size = size.first_chunk().map_or(0, |size| u32::from_be_bytes(*size));
+        starts[0] += u64::from(size) % file_size;
+    }
+    let (from, mut last) = (last_file.max(first_file), None);
+    store.walk(PhysicalOffset(from), PhysicalOffset(until), &mut |record| {
+        let end = (record.physical_offset() as u64).saturating_add(record.size() as u64);
+        // The offset in a damaged record can be anything.
+        if (last.unwrap_or(from)..=until).contains(&end) {
+            last = Some(end);
+            if starts.len() <= 1 || starts.last() <= Some(&end.saturating_sub(COMPARED_TAIL_LEN)) {
+                starts.push(end);
+            }
+        }
+    })?;
+    starts.extend(last.filter(|last| starts.last() != Some(last)));
+    Ok(starts)
 }
 
 /// Asks the master about one offset.
@@ -251,54 +289,19 @@ fn copy_records(
     let log = folder.join("commitlog");
     disk.create_dir(&log)?;
     let file_size = store.commit_log_file_size();
-    let mut last: Option<TruncatedRecordsFile> = None;
-    walk_log::<DisconnectReason>(store, from, to, &mut |at, record| {
-        if let Some(full) = last.take_if(|file| file.start / file_size != at / file_size) {
-            full.finish()?;
+    for base in (from - from % file_size..to).step_by(file_size as usize) {
+        let (start, end) = (base.max(from), to.min(base + file_size));
+        let file = disk.create(&log.join(format!("{start:020}")), 0, FileAllocation::Sparse)?;
+        for at in (start..end).step_by(COPY_CHUNK_BYTES as usize) {
+            let bytes =
+                store.log_bytes(PhysicalOffset(at), COPY_CHUNK_BYTES.min(end - at) as usize)?;
+            file.write_at(&bytes, at - start)?;
         }
-        let file = match &mut last {
-            Some(file) => file,
-            none => none.insert(TruncatedRecordsFile::create(disk, &log, at)?),
-        };
-        Ok(file.append(record)?)
-    })?;
-    last.map(TruncatedRecordsFile::finish).transpose()?;
+        file.sync()?;
+    }
     disk.write_whole(&folder.join(TRUNCATED_RANGE_FILE), format!("{from}..{to}\n").as_bytes())?;
     disk.sync_dir(&log)?;
     Ok(disk.sync_dir(folder)?)
-}
-
-/// A file with the truncated records of one file of the commit log.
-struct TruncatedRecordsFile {
-    file: Arc<dyn DiskFile>,
-    /// The physical offset of the first record.
-    start: u64,
-    written: u64,
-    buffer: Vec<u8>,
-}
-
-impl TruncatedRecordsFile {
-    fn create(disk: &dyn Disk, dir: &Path, start: u64) -> DiskResult<Self> {
-        let file = disk.create(&dir.join(format!("{start:020}")), 0, FileAllocation::Sparse)?;
-        Ok(Self { file, start, written: 0, buffer: Vec::new() })
-    }
-
-    fn append(&mut self, record: &[u8]) -> DiskResult<()> {
-        self.buffer.extend_from_slice(record);
-        if self.buffer.len() < 1 << 20 { Ok(()) } else { self.write() }
-    }
-
-    fn write(&mut self) -> DiskResult<()> {
-        self.file.write_at(&self.buffer, self.written)?;
-        self.written += self.buffer.len() as u64;
-        self.buffer.clear();
-        Ok(())
-    }
-
-    fn finish(mut self) -> DiskResult<()> {
-        self.write()?;
-        self.file.sync()
-    }
 }
 
 /// Limits the folders with truncated records to [`TRUNCATION_BACKUPS_MAX`], including `newest`. Stores that were
@@ -347,13 +350,13 @@ mod tests {
         let host = SocketAddr::from(([127, 0, 0, 1], 1));
         store.append(&NewRecord::own("T", QueueId(0), host, Millis(1)), Millis(1)).expect("stored");
         let end = store.appended().0;
-        let cut = |at, now| keep_and_request(&*disk, &store, root, at..end, "", Millis(now));
+        let cut = |to, now| keep_and_request(&*disk, &store, root, 0..to, "", Millis(now));
         let exists = |now| disk.exists(&root.join(aside_name(Millis(now))));
 
-        assert!(cut(5, 1).is_err(), "no record starts there");
+        assert!(cut(end + 1, 1).is_err(), "the log is shorter");
         assert!(!exists(1));
-        cut(0, 2).expect("kept");
-        assert!(cut(5, 2).is_err(), "the clock shows the same time again");
+        cut(end, 2).expect("kept");
+        assert!(cut(end, 2).is_err(), "the clock shows the same time again");
         assert!(exists(2));
     }
 

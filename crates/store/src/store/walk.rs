@@ -11,16 +11,15 @@ use crate::error::ReadError;
 const READ_CHUNK_BYTES: usize = 1 << 20;
 
 impl Store {
-    /// Passes every visible record from the one at `from` on to `each`. Reads the whole log from
-    /// there, so it is for the start of a broker, not for requests. After damage, it continues with
-    /// the next file.
+    /// Passes the records from `from` on to `each`, at least those before `end`. Reads that whole part of
+    /// the log, so it is not for requests. After damage, it continues with the next file.
     pub fn walk(
         &self,
         from: PhysicalOffset,
+        PhysicalOffset(end): PhysicalOffset,
         each: &mut dyn FnMut(&Record<'_>),
     ) -> Result<(), ReadError> {
         let mut buffer = Vec::new();
-        let end = self.end.visible();
         let (mut at, mut least) = (from.0, 8);
         while at < end {
             let Some(base) = self.log.file_of(at) else { return Ok(()) };

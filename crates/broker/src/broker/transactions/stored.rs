@@ -221,7 +221,7 @@ impl TransactionQueues for StoredTransactionQueues<'_> {
         let store = self.broker.store;
         let from = PhysicalOffset(half.record().physical_offset().max(0) as u64);
         let mut halves = Vec::new();
-        store.walk(from, &mut |record| {
+        store.walk(from, store.visible(), &mut |record| {
             if record.sys_flag() & FLAG_TRANSACTION_MASK == FLAG_TRANSACTION_COMMIT {
                 halves.push((record.prepared_transaction_offset(), identity(record)));
             }
