@@ -155,7 +155,7 @@ impl DiscoverySource {
 
 /// The addresses of a name. If it has IPv4 addresses, its IPv6 addresses are left out, because they
 /// belong to the same servers.
-async fn resolve(runtime: &Runtime, name: &str) -> Vec<String> {
+pub(crate) async fn resolve(runtime: &Runtime, name: &str) -> Vec<String> {
     let Ok(Ok(found)) = runtime.timeout(DISCOVERY_TIMEOUT, runtime.network().lookup(name)).await
     else {
         return Vec::new();

@@ -12,7 +12,6 @@ use skua_ha::{ReplicaProgress, ReplicaStatus, Replicas};
 use skua_protocol::body::{Epoch, RaftStatus, RouteData};
 use skua_protocol::service::BoxFuture;
 use skua_protocol::{Command, Millis, PhysicalOffset, ResponseCode};
-use skua_remoting::CallError;
 use tokio::sync::Semaphore;
 
 use crate::elector::ElectorReplication;
@@ -65,11 +64,7 @@ fn call(
     let (client, addr) = (client.clone(), addr.to_owned());
     Box::pin(async move {
         client.call(&addr, request, timeout_ms).await.map_err(|error| match error {
-            CallError::Lookup { .. }
-            | CallError::Connect { .. }
-            | CallError::ConnectTimeout { .. }
-            | CallError::Full { .. }
-            | CallError::GoAway { .. } => RpcError::NotSent(error.to_string()),
+            _ if error.is_not_sent() => RpcError::NotSent(error.to_string()),
             _ => RpcError::NoAnswer(error.to_string()),
         })
     })

@@ -21,7 +21,6 @@ use skua_protocol::Command;
 use skua_protocol::names::MASTER_ID;
 use skua_protocol::request::{HandOver, HandOverResponse, TakeOver, TakeOverResponse};
 use skua_protocol::service::BoxFuture;
-use skua_remoting::CallError;
 use skua_store::Store;
 use tokio::sync::{Mutex, watch};
 
@@ -257,12 +256,7 @@ impl MasterSwitch {
                 Ok(answer) if answer.code == 0 => return Ok(answer),
                 Ok(answer) => format!("{addr}: {}", answer.remark.unwrap_or_default()),
                 Err(error) => {
-                    has_open_attempt |= !matches!(
-                        error,
-                        CallError::Lookup { .. }
-                            | CallError::Connect { .. }
-                            | CallError::ConnectTimeout { .. }
-                    );
+                    has_open_attempt |= !error.is_not_sent();
                     error.to_string()
                 }
             };

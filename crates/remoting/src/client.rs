@@ -117,6 +117,17 @@ pub enum CallError {
     Header { addr: String, source: DecodeFieldsError },
 }
 
+impl CallError {
+    /// Whether the other side has surely not served the request.
+    pub fn is_not_sent(&self) -> bool {
+        use CallError::{Connect, ConnectTimeout, Full, GoAway, Lookup};
+        matches!(
+            self,
+            Lookup { .. } | Connect { .. } | ConnectTimeout { .. } | Full { .. } | GoAway { .. }
+        )
+    }
+}
+
 struct ResponseCodeText(i32);
 
 impl std::fmt::Display for ResponseCodeText {

@@ -16,7 +16,7 @@ use skua_protocol::{Millis, PhysicalOffset};
 use skua_store::StoreControl;
 use tokio::sync::{Notify, watch};
 
-use crate::runtime::{Instant, Runtime};
+use crate::runtime::Runtime;
 
 /// How long an answer waits for the controller. Clients give up after 3 s.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(2_500);
@@ -38,11 +38,10 @@ pub(crate) struct EpochLog {
     /// Notified when the confirm offset has grown, or the master's epoch has ended.
     pub(super) advanced: Notify,
     links: AtomicU64,
-    /// When the lease of the last epoch that this broker has led ends, by [`now`](Self::now).
+    /// When the lease of the last epoch that this broker has led ends, on the monotonic clock.
     lease_ends: AtomicI64,
     /// The size of the sync-state set, which sends read without a lock.
     pub members: AtomicUsize,
-    started: Instant,
     /// Counts the calls of [`confirm_master`](Self::confirm_master).
     questions: AtomicU64,
 }
@@ -89,19 +88,9 @@ impl EpochLog {
             lease_ends: AtomicI64::new(0),
             questions: AtomicU64::new(0),
             members: AtomicUsize::new(0),
-            started: runtime.instant(),
         };
         log.save(log.epochs()).with_context(|| log.path.display().to_string())?;
         Ok(Arc::new(log))
-    }
-
-    /// The time for [`SyncStateTracker`], from a clock that never goes back.
-    pub(crate) fn now(&self) -> Millis {
-        self.time_of(self.runtime.instant())
-    }
-
-    pub(crate) fn time_of(&self, at: Instant) -> Millis {
-        Millis(at.0.saturating_sub(self.started.0).as_millis() as i64)
     }
 
     /// The epochs that have started at the end of the log or before.
@@ -128,7 +117,7 @@ impl EpochLog {
 
     /// Reads the clock, because a process that was frozen must not trust an earlier result.
     pub(crate) fn has_lease(&self) -> bool {
-        self.now().0 < self.lease_ends.load(Ordering::Relaxed)
+        self.runtime.monotonic().0 < self.lease_ends.load(Ordering::Relaxed)
     }
 
     /// True if the controller names this master in its answer to a request that is sent from now on.
@@ -198,7 +187,7 @@ impl EpochLog {
 
     fn confirm_after<T>(&self, work: impl FnOnce(&mut MasterEpochState, Millis) -> T) -> Option<T> {
         let mut leading = lock(&self.leading);
-        let (leading, now) = (leading.as_mut()?, self.now());
+        let (leading, now) = (leading.as_mut()?, self.runtime.monotonic());
         let result = work(leading, now);
         self.lease_ends.store(leading.set.lease_ends().0, Ordering::Relaxed);
         let confirmed = leading.set.confirm(self.store.copyable().0, now);

@@ -11,13 +11,14 @@ use futures_util::stream::FuturesUnordered;
 use skua_config::addresses;
 use skua_protocol::request::{BrokerHeartbeat, ControllerGetMetadataInfo, Request};
 use skua_protocol::sync::lock;
-use skua_protocol::{Command, ReplicaSetId, ResponseCode};
+use skua_protocol::{Command, Millis, ReplicaSetId, ResponseCode};
 use skua_remoting::{CallError, read_answer};
 use skua_store::Store;
 
 use super::ElectorDependencies;
+use crate::name_servers::resolve;
 use crate::replica_set::ReplicaSet;
-use crate::runtime::{Instant, RpcClient, Runtime, Task};
+use crate::runtime::{RpcClient, Runtime, Task};
 
 /// The time limit for the answer of a controller or of another replica.
 pub(super) const RPC_TIMEOUT_MS: u64 = 2_000;
@@ -29,8 +30,8 @@ pub(super) struct ControllerClient {
     client: RpcClient,
     addrs: Mutex<BTreeSet<String>>,
     leader: Mutex<Option<String>>,
-    /// For each controller, when the last heartbeat was sent that it has answered.
-    heartbeats: Mutex<BTreeMap<String, Instant>>,
+    /// For each controller, when the last heartbeat was sent that it has answered, on the monotonic clock.
+    heartbeats: Mutex<BTreeMap<String, Millis>>,
     replica_set: Arc<ReplicaSet>,
     store: Arc<Store>,
 }
@@ -61,15 +62,7 @@ impl ControllerClient {
         loop {
             let mut found = BTreeSet::new();
             for name in &names {
-                found.extend(
-                    runtime
-                        .network()
-                        .lookup(name)
-                        .await
-                        .into_iter()
-                        .flatten()
-                        .map(|at| at.to_string()),
-                );
+                found.extend(resolve(runtime, name).await);
             }
             if !found.is_empty() {
                 *lock(&self.addrs) = found;
@@ -106,7 +99,7 @@ impl ControllerClient {
     }
 
     /// The leader has had a heartbeat at this time or later, so its time limit counts from there.
-    pub(crate) fn last_heartbeat(&self) -> Option<Instant> {
+    pub(crate) fn last_heartbeat(&self) -> Option<Millis> {
         let leader = lock(&self.leader).clone()?;
         lock(&self.heartbeats).get(&leader).copied()
     }
@@ -117,7 +110,7 @@ impl ControllerClient {
         addr: String,
         heartbeat: BrokerHeartbeat,
     ) -> Result<(), CallError> {
-        let sent = self.runtime.instant();
+        let sent = self.runtime.monotonic();
         client.request(&addr, &heartbeat, RPC_TIMEOUT_MS).await?;
         lock(&self.heartbeats).entry(addr).and_modify(|at| *at = sent.max(*at)).or_insert(sent);
         Ok(())
@@ -166,10 +159,7 @@ pub(super) fn refusal(error: &anyhow::Error) -> Option<ResponseCode> {
 /// True if a failed request 1001 surely changes nothing. A controller that loses its leadership
 /// refuses requests that may be in its log already.
 pub(super) fn has_no_effect(error: &anyhow::Error) -> bool {
-    use {CallError as E, ResponseCode as C};
-    let is_unsent = |error: &E| {
-        matches!(error, E::Lookup { .. } | E::Connect { .. } | E::ConnectTimeout { .. })
-    };
+    use ResponseCode as C;
     let checks = [
         C::ControllerFencedMasterEpoch,
         C::ControllerFencedSyncStateSetEpoch,
@@ -178,7 +168,7 @@ pub(super) fn has_no_effect(error: &anyhow::Error) -> bool {
         C::ControllerBrokerNotAlive,
         C::ControllerAlterSyncStateSetFailed,
     ];
-    error.downcast_ref().is_none_or(is_unsent)
+    error.downcast_ref().is_none_or(CallError::is_not_sent)
         || refusal(error).is_some_and(|code| checks.contains(&code))
 }
 

@@ -221,7 +221,7 @@ pub(super) async fn begin(
 
 /// Needs a flushed log, because the epoch file must not name an offset that a power cut can remove.
 fn begin_epoch(shared: &ElectorState, id: i64, view: ReplicaSetView) -> anyhow::Result<()> {
-    let ElectorDependencies { store, log, .. } = &shared.parts;
+    let ElectorDependencies { runtime, store, log, .. } = &shared.parts;
     let (mut epochs, end) = (log.epochs(), store.appended().0);
     if end == 0 && !log.is_complete() {
         // The log may be lost. With a common epoch, the slaves would remove all their records too.
@@ -230,7 +230,7 @@ fn begin_epoch(shared: &ElectorState, id: i64, view: ReplicaSetView) -> anyhow::
     epochs.expire(store.min_physical_offset().0);
     epochs.begin(view.epoch, end);
     log.save(epochs).context("the epoch file")?;
-    let set = SyncStateTracker::new(rules(shared), id, view.set, end, log.now());
+    let set = SyncStateTracker::new(rules(shared), id, view.set, end, runtime.monotonic());
     log.lead(view.epoch, set.with_lease_from(view.lease_from));
     publish_state(shared);
     Ok(())

@@ -62,7 +62,7 @@ impl ElectorState {
     }
 
     pub(super) async fn view(&self) -> anyhow::Result<ReplicaSetView> {
-        let asked_at = self.parts.log.now();
+        let asked_at = self.parts.runtime.monotonic();
         let ask =
             ControllerGetReplicaInfo { broker_name: Some(self.identity.name.as_str().into()) };
         let ((answer, body), fields) = self.controllers.call_with_fields(&ask, Vec::new()).await?;
@@ -82,8 +82,7 @@ impl ElectorState {
     /// From when an answer renews the lease, if its request was sent at `asked_at`. The controller
     /// counts only heartbeats, and those have another connection.
     pub(super) fn lease_from(&self, asked_at: Millis) -> Millis {
-        let heartbeat = self.controllers.last_heartbeat().map(|at| self.parts.log.time_of(at));
-        asked_at.min(heartbeat.unwrap_or(Millis(i64::MIN)))
+        asked_at.min(self.controllers.last_heartbeat().unwrap_or(Millis(i64::MIN)))
     }
 
     /// Asks for an election. Returns true if there is a new master.
