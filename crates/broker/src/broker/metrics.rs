@@ -179,7 +179,7 @@ impl Broker {
                 Some(now.since(stored).max(0))
             });
         }
-        let mut open = self.transactions.open_by_topic(&self.transaction_context());
+        let mut open = self.transaction_context().open_by_topic();
         let mut of_topics = BrokerMetrics::default();
         let mut topics = self.tables.topics.after(None).peekable();
         while topics.peek().is_some() {

@@ -148,6 +148,7 @@ impl Broker {
     #[inline]
     pub(crate) fn transaction_context(&self) -> TransactionContext<'_> {
         TransactionContext {
+            state: &self.transactions,
             store: &self.store,
             tables: &self.tables,
             escaped: &self.escaped,
@@ -158,7 +159,6 @@ impl Broker {
             role: &self.role,
             settings: &self.settings,
             clock: &self.clock,
-            delay: &self.delay,
             delays: self.delays(),
             metadata_log: self.metadata_log(),
             scheduler: self.scheduler(),

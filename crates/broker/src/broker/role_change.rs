@@ -118,7 +118,7 @@ impl Broker {
         let _changing = lock(&self.role.changing);
         // Wait for the timed work to end, because only then its results are noted.
         let _held = hold_masters_work(&self.clock, &self.deletions);
-        self.transactions.shutdown(&self.transaction_context(), now);
+        self.transaction_context().shutdown(now);
         self.tables.pause.save_elapsed();
         self.log_last_progress(now);
         self.stop_appending()

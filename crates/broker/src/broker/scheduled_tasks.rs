@@ -161,7 +161,7 @@ impl Broker {
             ScheduledTaskKind::Deliveries => self.run_fenced(Self::deliver_due, now),
             ScheduledTaskKind::Tables => {
                 let next = self.metadata_log().run_tables(self.slave().sees_master(), now);
-                earlier(next, self.transactions.load_due(&self.transaction_context(), now))
+                earlier(next, self.transaction_context().load_due(now))
             }
             ScheduledTaskKind::Upkeep => self.run_fenced(Self::run_upkeep, now),
         };
@@ -198,8 +198,7 @@ impl Broker {
         }
         next = earlier(next, self.pops().run_pops(accepting, now));
         next = earlier(next, self.lite_topics().run_lite(accepting, now));
-        next =
-            earlier(next, self.transactions.run_due(&self.transaction_context(), accepting, now));
+        next = earlier(next, self.transaction_context().run_due(accepting, now));
         self.replication.update_high_watermark(self);
         next
     }
@@ -239,7 +238,7 @@ impl Broker {
         self.stopping.store(true, Ordering::SeqCst);
         self.waiting.wake_all();
         let span_ms = self.settings.dead_filters_ms();
-        self.transactions.shutdown(&self.transaction_context(), now);
+        self.transaction_context().shutdown(now);
         if self.is_master() {
             // After an orderly stop, the next start trusts the offsets.
             self.pops().finish_recovery(now);

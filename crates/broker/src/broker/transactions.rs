@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use arc_swap::{ArcSwapOption, Guard};
+use arc_swap::ArcSwapOption;
 use skua_acl::Authorizer;
 use skua_config::Settings;
 use skua_protocol::blocking::block_in_place;
@@ -24,7 +24,6 @@ use super::scheduler::MetadataScheduler;
 use super::statistics::Statistics;
 use crate::client::ProducerRegistry;
 use crate::clock::{BrokerClock, earlier, is_due};
-use crate::delay::DelayLevels;
 use crate::escaped::{EscapeKey, EscapedMessages};
 use crate::group_queue::GroupQueue;
 use crate::identity::BrokerIdentity;
@@ -40,7 +39,7 @@ use crate::transaction::half_queue::{
 use crate::transaction::work::{
     self, CheckOutcome, CheckRound, RequeuedHalfMessage, TransactionQueues as _,
 };
-use stored::{HALF_QUEUE_ID, StoredTransactionQueues};
+use stored::HALF_QUEUE_ID;
 
 pub(crate) use stored::HalfMessage;
 pub(crate) use stored::RESERVED_PROPERTY_BYTES;
@@ -82,8 +81,9 @@ pub(crate) enum EndTransactionResult {
     AlreadyEnded,
 }
 
-/// The parts of the broker that [`Transactions`] uses.
+/// Ends transactions, and asks producers about the open ones.
 pub(crate) struct TransactionContext<'a> {
+    pub(super) state: &'a Transactions,
     pub(super) store: &'a Store,
     pub(super) tables: &'a MetadataTables,
     pub(super) escaped: &'a EscapedMessages,
@@ -94,17 +94,10 @@ pub(crate) struct TransactionContext<'a> {
     pub(super) role: &'a RoleState,
     pub(super) settings: &'a LiveSettings,
     pub(super) clock: &'a BrokerClock,
-    pub(super) delay: &'a DelayLevels,
     pub(super) delays: DelayRouter<'a>,
     pub(super) metadata_log: MetadataLog<'a>,
     pub(super) scheduler: MetadataScheduler<'a>,
     pub(super) stats: Statistics<'a>,
-}
-
-impl TransactionContext<'_> {
-    fn settings(&self) -> Guard<Arc<Settings>> {
-        self.settings.load()
-    }
 }
 
 #[derive(Default)]
@@ -175,59 +168,51 @@ impl Transactions {
             clock.wake_at(ScheduledTaskKind::Deliveries, at);
         }
     }
+}
 
+impl TransactionContext<'_> {
     /// The half queue. Reads it from the store if necessary.
-    fn queue(
-        &self,
-        broker: &TransactionContext<'_>,
-        now: Millis,
-    ) -> Result<Arc<Mutex<HalfQueue>>, TransactionError> {
-        if let Some(queue) = self.queue.load_full() {
+    fn queue(&self, now: Millis) -> Result<Arc<Mutex<HalfQueue>>, TransactionError> {
+        if let Some(queue) = self.state.queue.load_full() {
             return Ok(queue);
         }
-        block_in_place(|| self.load(broker, now))
+        block_in_place(|| self.load(now))
     }
 
     /// Reads the open transactions of a new master, because that can take too long for the thread that
     /// checks them. Returns when to try again.
-    pub(crate) fn load_due(&self, broker: &TransactionContext<'_>, now: Millis) -> Option<Millis> {
-        let is_wanted = broker.role.is_master()
-            && broker.escaped.is_complete(broker.clock.monotonic(now))
-            && self.queue.load().is_none();
-        let error = is_wanted.then(|| self.load(broker, now))?.err()?;
+    pub(crate) fn load_due(&self, now: Millis) -> Option<Millis> {
+        let is_wanted = self.role.is_master()
+            && self.escaped.is_complete(self.clock.monotonic(now))
+            && self.state.queue.load().is_none();
+        let error = is_wanted.then(|| self.load(now))?.err()?;
         skua_coverage::error!(%error, "the open transactions are read again later");
         Some(now.plus(RETRY_DELAY_MS))
     }
 
-    fn load(
-        &self,
-        broker: &TransactionContext<'_>,
-        now: Millis,
-    ) -> Result<Arc<Mutex<HalfQueue>>, TransactionError> {
-        let _loading = lock(&self.loading);
-        if let Some(queue) = self.queue.load_full() {
+    fn load(&self, now: Millis) -> Result<Arc<Mutex<HalfQueue>>, TransactionError> {
+        let _loading = lock(&self.state.loading);
+        if let Some(queue) = self.state.queue.load_full() {
             return Ok(queue);
         }
-        let queues = StoredTransactionQueues { broker };
-        let progress = stored_progress(broker);
-        let queue = Arc::new(Mutex::new(work::load(&queues, progress, now)?));
-        *lock(&self.kept) = Some(progress);
-        self.loaded_at.store(now.0, Ordering::Release);
-        self.queue.store(Some(queue.clone()));
-        broker.clock.wake_at(ScheduledTaskKind::Deliveries, now);
+        let progress = stored_progress(self);
+        let queue = Arc::new(Mutex::new(work::load(self, progress, now)?));
+        *lock(&self.state.kept) = Some(progress);
+        self.state.loaded_at.store(now.0, Ordering::Release);
+        self.state.queue.store(Some(queue.clone()));
+        self.clock.wake_at(ScheduledTaskKind::Deliveries, now);
         Ok(queue)
     }
 
     /// Commits a half message, which stores it for its consumers, or rolls it back.
     pub(crate) fn end(
         &self,
-        broker: &TransactionContext<'_>,
         half: &HalfMessage,
         ending: TransactionDecision,
         now: Millis,
     ) -> Result<EndTransactionResult, TransactionError> {
-        let shared = self.queue(broker, now)?;
-        settle(broker, lock(&shared), half, ending, Store::append, now)
+        let shared = self.queue(now)?;
+        settle(self, lock(&shared), half, ending, Store::append, now)
     }
 
     /// Like [`end`](Self::end), but returns `None` if that would wait for the disk. The caller must
@@ -235,28 +220,26 @@ impl Transactions {
     /// only for an append, unless they read it again from the disk.
     pub(crate) fn try_end(
         &self,
-        broker: &TransactionContext<'_>,
         half: &HalfMessage,
         ending: TransactionDecision,
         now: Millis,
     ) -> Option<Result<EndTransactionResult, TransactionError>> {
-        if self.is_reading.load(Ordering::Acquire) {
+        if self.state.is_reading.load(Ordering::Acquire) {
             return None;
         }
-        let shared = self.queue.load();
+        let shared = self.state.queue.load();
         let shared = shared.as_ref()?;
-        Some(settle(broker, lock(shared), half, ending, Store::append_only, now))
+        Some(settle(self, lock(shared), half, ending, Store::append_only, now))
     }
 
     /// The number of open transactions of each topic. Reads the disk. Messages that are not read
     /// count for the empty name.
-    pub(crate) fn open_by_topic(&self, broker: &TransactionContext<'_>) -> BTreeMap<String, u64> {
+    pub(crate) fn open_by_topic(&self) -> BTreeMap<String, u64> {
         let mut counts = BTreeMap::new();
-        let Some(queue) = self.queue.load_full() else { return counts };
-        let end = broker.store.max_offset(HALF_TOPIC, HALF_QUEUE_ID).map_or(0, |end| end.0);
+        let Some(queue) = self.state.queue.load_full() else { return counts };
+        let end = self.store.max_offset(HALF_TOPIC, HALF_QUEUE_ID).map_or(0, |end| end.0);
         let (mut unread, first) = lock(&queue).open(end, HALF_MESSAGE_READS_MAX);
-        let queues = StoredTransactionQueues { broker };
-        for half in first.into_iter().filter_map(|at| queues.half_message(at).ok().flatten()) {
+        for half in first.into_iter().filter_map(|at| self.half_message(at).ok().flatten()) {
             let topic = half.record().properties().get(REAL_TOPIC).unwrap_or_default();
             *counts.entry(topic.to_owned()).or_default() += 1;
             unread -= 1;
@@ -267,45 +250,23 @@ impl Transactions {
         counts
     }
 
-    /// Takes back a message that was given up, and asks its producer again.
-    pub(crate) fn resume(
-        &self,
-        broker: &TransactionContext<'_>,
-        record: &Record<'_>,
-        now: Millis,
-    ) -> Result<(), TransactionError> {
-        let shared = self.queue(broker, now)?;
-        let mut queue = lock(&shared);
-        let queues = StoredTransactionQueues { broker };
-        let (offset, identity) = queues.resume(record, now)?;
-        queue.resumed(identity, offset);
-        drop(queue);
-        self.arm(broker.clock, &broker.settings(), now);
-        Ok(())
-    }
-
     /// Does all work that is due. Returns when to call this again. Must not run twice at the same
     /// time.
-    pub(crate) fn run_due(
-        &self,
-        broker: &TransactionContext<'_>,
-        accepting: Option<AcceptingSince>,
-        now: Millis,
-    ) -> Option<Millis> {
-        let settings = broker.settings();
-        match broker.role.get() {
-            Role::Master if !broker.escaped.is_complete(broker.clock.monotonic(now)) => {
+    pub(crate) fn run_due(&self, accepting: Option<AcceptingSince>, now: Millis) -> Option<Millis> {
+        let settings = self.settings.load();
+        match self.role.get() {
+            Role::Master if !self.escaped.is_complete(self.clock.monotonic(now)) => {
                 return None;
             }
             Role::Master => {}
             // Keep the queue, because some of its state may still have to be written.
             Role::Neither(_) => return None,
             Role::Slave(_) => {
-                self.queue.store(None);
+                self.state.queue.store(None);
                 return None;
             }
         }
-        match self.work(broker, &settings, accepting, now) {
+        match self.work(&settings, accepting, now) {
             Ok(next) => next,
             Err(error) => {
                 skua_coverage::error!(%error, "the work on transactions is tried again later");
@@ -316,61 +277,53 @@ impl Transactions {
 
     fn work(
         &self,
-        broker: &TransactionContext<'_>,
         settings: &Settings,
         accepting: Option<AcceptingSince>,
         now: Millis,
     ) -> Result<Option<Millis>, TransactionError> {
-        let Some(shared) = self.queue.load_full() else { return Ok(None) };
-        let queues = StoredTransactionQueues { broker };
+        let Some(shared) = self.state.queue.load_full() else { return Ok(None) };
         let op_size_max = op_size_max(settings);
         let op_interval_ms = i64::from(settings.broker.transaction_op_batch_interval);
         loop {
             let mut queue = lock(&shared);
             match op_due(&queue, settings) {
                 Some(at) if is_due(at, op_interval_ms, now) => {
-                    work::write_op(&mut queue, &queues, op_size_max, now)?;
+                    work::write_op(&mut queue, self, op_size_max, now)?;
                 }
                 _ => break,
             }
         }
         let mut next = match accepting {
-            Some(since) => self.round(broker, settings, &shared, since, now)?,
+            Some(since) => self.round(settings, &shared, since, now)?,
             None => None,
         };
         next = earlier(next, op_due(&lock(&shared), settings));
-        Ok(earlier(next, self.keep_progress(broker, &mut lock(&shared), now)))
+        Ok(earlier(next, self.keep_progress(&mut lock(&shared), now)))
     }
 
     /// Reads the queue again, and keeps what is already known.
-    fn read_again(
-        &self,
-        broker: &TransactionContext<'_>,
-        shared: &Mutex<HalfQueue>,
-        now: Millis,
-    ) -> Result<(), TransactionError> {
-        self.is_reading.store(true, Ordering::Release);
+    fn read_again(&self, shared: &Mutex<HalfQueue>, now: Millis) -> Result<(), TransactionError> {
+        self.state.is_reading.store(true, Ordering::Release);
         let mut queue = lock(shared);
-        let progress = stored_progress(broker);
-        let read = work::load(&StoredTransactionQueues { broker }, progress, now);
-        self.is_reading.store(false, Ordering::Release);
+        let progress = stored_progress(self);
+        let read = work::load(self, progress, now);
+        self.state.is_reading.store(false, Ordering::Release);
         let read = read?;
         let old = std::mem::replace(&mut *queue, read);
         queue.adopt(old);
-        *lock(&self.kept) = Some(progress);
+        *lock(&self.state.kept) = Some(progress);
         Ok(())
     }
 
     /// Continues the current round, or begins one if it is due.
     fn round(
         &self,
-        broker: &TransactionContext<'_>,
         settings: &Settings,
         shared: &Arc<Mutex<HalfQueue>>,
         since: AcceptingSince,
         now: Millis,
     ) -> Result<Option<Millis>, TransactionError> {
-        let loaded_at = Millis(self.loaded_at.load(Ordering::Acquire));
+        let loaded_at = Millis(self.state.loaded_at.load(Ordering::Acquire));
         let rules = TransactionCheckOptions {
             answers_since: since.time().max(loaded_at).min(now),
             timeout_ms: settings.broker.transaction_time_out,
@@ -379,64 +332,53 @@ impl Transactions {
                 settings.store.file_reserved_time.max(TRANSACTION_TTL_HOURS_MIN),
             ) * HOUR_MS,
             log_kept: REPLAY_ALLOWANCE_BYTES,
-            expires_before: self.expires_before.load(Ordering::Acquire),
+            expires_before: self.state.expires_before.load(Ordering::Acquire),
         };
-        let queues = StoredTransactionQueues { broker };
-        let mut under_way = lock(&self.round);
+        let mut under_way = lock(&self.state.round);
         let round = match *under_way {
             Some(round) => round,
             None => {
-                let due = self.round_due.load(Ordering::Acquire);
+                let due = self.state.round_due.load(Ordering::Acquire);
                 if !is_due(Millis(due), settings.broker.transaction_check_interval, now) {
                     return Ok((due != NO_DEADLINE).then_some(Millis(due)));
                 }
-                self.round_due.store(NO_DEADLINE, Ordering::Release);
-                if self.offsets_were_set(broker) {
+                self.state.round_due.store(NO_DEADLINE, Ordering::Release);
+                if self.offsets_were_set() {
                     skua_coverage::warn!(
                         "consumer offsets of {TRANSACTION_GROUP} were set, so the half messages are read again"
                     );
-                    self.read_again(broker, shared, now)?;
+                    self.read_again(shared, now)?;
                 }
-                work::begin_round(shared, &queues, &rules)
+                work::begin_round(shared, self, &rules)
             }
         };
         *under_way = Some(round);
-        if work::check(shared, &queues, round, now, &rules)? == CheckOutcome::Continue {
+        if work::check(shared, self, round, now, &rules)? == CheckOutcome::Continue {
             return Ok(Some(now));
         }
         *under_way = None;
         // Some stored messages may not be dispatched yet.
-        let end = broker.store.max_offset(HALF_TOPIC, HALF_QUEUE_ID).map_or(0, |end| end.0);
+        let end = self.store.max_offset(HALF_TOPIC, HALF_QUEUE_ID).map_or(0, |end| end.0);
         let queue = lock(shared);
-        let is_behind = queue.next() < end.max(self.end.load(Ordering::Acquire));
+        let is_behind = queue.next() < end.max(self.state.end.load(Ordering::Acquire));
         if is_behind || queue.has_copies() || queue.has_immune() {
-            self.arm(broker.clock, settings, now);
+            self.state.arm(self.clock, settings, now);
         }
-        let due = self.round_due.load(Ordering::Acquire);
+        let due = self.state.round_due.load(Ordering::Acquire);
         Ok((due != NO_DEADLINE).then_some(Millis(due)))
     }
 
     /// Commits the queue's offsets as consumer offsets. Returns when to look again.
-    fn keep_progress(
-        &self,
-        broker: &TransactionContext<'_>,
-        queue: &mut HalfQueue,
-        now: Millis,
-    ) -> Option<Millis> {
-        let is_kept = self.keep_agreed(broker, queue, now);
+    fn keep_progress(&self, queue: &mut HalfQueue, now: Millis) -> Option<Millis> {
+        let is_kept = self.keep_agreed(queue, now);
         (!is_kept || queue.has_progress()).then(|| now.plus(RETRY_DELAY_MS))
     }
 
     /// Returns false if the group has not yet agreed on the records that the offsets depend on.
-    fn keep_agreed(
-        &self,
-        broker: &TransactionContext<'_>,
-        queue: &mut HalfQueue,
-        now: Millis,
-    ) -> bool {
-        let store = broker.store;
-        let Some(epoch) = broker.metadata_log.led_epoch() else { return false };
-        let mut under_way = lock(&self.under_way);
+    fn keep_agreed(&self, queue: &mut HalfQueue, now: Millis) -> bool {
+        let store = self.store;
+        let Some(epoch) = self.metadata_log.led_epoch() else { return false };
+        let mut under_way = lock(&self.state.under_way);
         let (epoch, end, progress) =
             *under_way.get_or_insert_with(|| (epoch, store.appended(), queue.progress()));
         let Some(outcome) = store.is_confirmed(end, Some(epoch)) else { return false };
@@ -444,8 +386,8 @@ impl Transactions {
         if outcome.is_err() {
             return false;
         }
-        let mut kept = lock(&self.kept);
-        let offsets = &broker.tables.offsets;
+        let mut kept = lock(&self.state.kept);
+        let offsets = &self.tables.offsets;
         // Without the offset, no broker of this name could delete the files of settled messages.
         let half = GroupQueue { topic: HALF_TOPIC, group: TRANSACTION_GROUP, queue: 0 };
         if *kept != Some(progress) || progress.half > 0 && offsets.committed(half).is_none() {
@@ -457,32 +399,32 @@ impl Transactions {
             commit(HALF_TOPIC, progress.half);
             commit(OP_HALF_TOPIC, progress.op);
             *kept = Some(progress);
-            broker.scheduler.wake_to_save_offsets(now);
+            self.scheduler.wake_to_save_offsets(now);
         }
         true
     }
 
     /// Whether the offsets were set by an operator.
-    fn offsets_were_set(&self, broker: &TransactionContext<'_>) -> bool {
+    fn offsets_were_set(&self) -> bool {
         let committed = |topic| {
             let key = GroupQueue { topic, group: TRANSACTION_GROUP, queue: 0 };
-            broker.tables.offsets.committed(key)
+            self.tables.offsets.committed(key)
         };
         let (half, op) = (committed(HALF_TOPIC), committed(OP_HALF_TOPIC));
         let same = |there: Option<i64>, kept: u64| there.is_none_or(|there| there == kept as i64);
-        let kept = *lock(&self.kept);
+        let kept = *lock(&self.state.kept);
         !kept.is_none_or(|kept| same(half, kept.half) && same(op, kept.op))
     }
 
     /// Writes all known decisions and offsets, for the next start and for Java's broker.
-    pub(crate) fn shutdown(&self, broker: &TransactionContext<'_>, now: Millis) {
-        let Some(shared) = self.queue.load_full() else { return };
+    pub(crate) fn shutdown(&self, now: Millis) {
+        let Some(shared) = self.state.queue.load_full() else { return };
         let mut queue = lock(&shared);
-        if let Err(error) = write_ops(broker, &mut queue, now) {
+        if let Err(error) = write_ops(self, &mut queue, now) {
             skua_coverage::error!(%error, "decisions about transactions are not written");
         }
         // The offset of the op queue follows that of the half queue in the next call.
-        while queue.has_progress() && self.keep_agreed(broker, &mut queue, now) {}
+        while queue.has_progress() && self.keep_agreed(&mut queue, now) {}
     }
 }
 
@@ -492,11 +434,10 @@ pub(super) fn for_each_open(
     now: Millis,
     mut each: impl FnMut(HalfMessage),
 ) -> Result<(), TransactionError> {
-    let queues = StoredTransactionQueues { broker };
-    let queue = work::load(&queues, stored_progress(broker), now)?;
+    let queue = work::load(broker, stored_progress(broker), now)?;
     let end = broker.store.max_offset(HALF_TOPIC, HALF_QUEUE_ID).map_or(0, |end| end.0);
     for offset in queue.open(end, usize::MAX).1 {
-        if let Some(half) = queues.half_message(offset)?
+        if let Some(half) = broker.half_message(offset)?
             && queue.state_of(offset, || half.identity()) == HalfState::Open(offset)
         {
             each(half);
@@ -507,11 +448,10 @@ pub(super) fn for_each_open(
 
 /// Asks a producer about a transaction that is old enough, without storing its half message again.
 pub(super) fn check_in_place(broker: &TransactionContext<'_>, message: &HalfMessage, now: Millis) {
-    let queues = StoredTransactionQueues { broker };
-    let half = queues.half(message);
+    let half = broker.half(message);
     let from = match half.immunity_ms {
         Some(_) => half.immune_until(),
-        None => half.born.min(half.stored).plus(broker.settings().broker.transaction_time_out),
+        None => half.born.min(half.stored).plus(broker.settings.load().broker.transaction_time_out),
     };
     if now > from {
         let queue_offset = message.record().queue_offset().max(0) as u64;
@@ -519,7 +459,7 @@ pub(super) fn check_in_place(broker: &TransactionContext<'_>, message: &HalfMess
             queue_offset,
             physical_offset: PhysicalOffset(half.physical_offset),
         };
-        queues.ask(message, half.checks.unwrap_or(0).saturating_add(1), position);
+        broker.ask(message, half.checks.unwrap_or(0).saturating_add(1), position);
     }
 }
 
@@ -552,8 +492,8 @@ fn write_ops(
     queue: &mut HalfQueue,
     now: Millis,
 ) -> Result<(), TransactionError> {
-    let size_max = op_size_max(&broker.settings());
-    while work::write_op(queue, &StoredTransactionQueues { broker }, size_max, now)? {}
+    let size_max = op_size_max(&broker.settings.load());
+    while work::write_op(queue, broker, size_max, now)? {}
     Ok(())
 }
 
@@ -596,7 +536,7 @@ fn settle(
         // rolled back.
         write_ops(broker, &mut queue, now)?;
     }
-    if let Some(at) = op_due(&queue, &broker.settings()) {
+    if let Some(at) = op_due(&queue, &broker.settings.load()) {
         drop(queue);
         broker.clock.wake_at(ScheduledTaskKind::Deliveries, at);
     }
@@ -619,11 +559,11 @@ fn deliver(
     let mut encoded = given.without(&[properties::CRC32, REAL_TOPIC, REAL_QID]);
     let mut stored_topic = topic;
     let waits = if level > 0 {
-        Some(broker.delays.by_level(broker.delay.level(level), topic, queue_id))
+        Some(broker.delays.by_level(level, topic, queue_id))
     } else {
         broker
             .delays
-            .by_timer(&broker.settings(), given, topic, queue_id, now)
+            .by_timer(&broker.settings.load(), given, topic, queue_id, now)
             .map_err(|error| TransactionError::Delay(error.to_string()))?
     };
     if let Some(waits) = &waits {

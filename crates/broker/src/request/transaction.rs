@@ -43,9 +43,7 @@ pub(crate) fn end(call: &RequestContext<'_>, request: Command) -> HandlerOutcome
     {
         let bytes = open_record(broker, &**peer, &request, found, now)?;
         let half = asked.half(broker, bytes, now)?;
-        if let Some(ended) =
-            broker.transactions.try_end(&broker.transaction_context(), &half, asked.ending, now)
-        {
+        if let Some(ended) = broker.transaction_context().try_end(&half, asked.ending, now) {
             return Ok(reply(Ok(answer_to(ended?))));
         }
     }
@@ -57,7 +55,7 @@ pub(crate) fn end(call: &RequestContext<'_>, request: Command) -> HandlerOutcome
         Ok(answer_to(if asked.at_slave {
             broker.acting_slave().end_acting(&half, asked.ending.decision, now)?
         } else {
-            broker.transactions.end(&broker.transaction_context(), &half, asked.ending, now)?
+            broker.transaction_context().end(&half, asked.ending, now)?
         }))
     }))
 }
@@ -163,6 +161,6 @@ pub(crate) fn resume_check(call: &RequestContext<'_>, request: Command) -> Handl
     if !is_half || record.properties().get(properties::TRAN_MSG).is_none() {
         return Err(failed(&"the message is not a transaction's"));
     }
-    broker.transactions.resume(&broker.transaction_context(), &record, now)?;
+    broker.transaction_context().resume(&record, now)?;
     Ok(Command::success())
 }

@@ -434,12 +434,8 @@ impl HalfQueue {
         !self.copies.is_empty()
     }
 
-    /// Notes a half message that an operator has stored again.
-    pub(crate) fn resumed(&mut self, identity: HalfMessageHash, copy: u64) {
-        self.set_copy(identity, copy);
-    }
-
-    fn set_copy(&mut self, identity: HalfMessageHash, offset: u64) {
+    /// Notes that the newest copy of a half message is at `offset`.
+    pub(crate) fn set_copy(&mut self, identity: HalfMessageHash, offset: u64) {
         if let Some(old) = self.copies.insert(identity, offset) {
             self.copies_by_offset.remove(&old);
         }

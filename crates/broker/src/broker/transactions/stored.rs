@@ -11,10 +11,9 @@ use skua_protocol::record::{
     self, FLAG_TRANSACTION_COMMIT, FLAG_TRANSACTION_MASK, NewRecord, Record,
 };
 use skua_protocol::request::CheckTransactionState;
+use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, PhysicalOffset, QueueId, QueueOffset};
-use skua_store::{
-    AppendReceipt, ConsumeQueueEntry, ReadLimits, ReadStatus, Store, UncheckedRecord,
-};
+use skua_store::{AppendReceipt, ReadLimits, ReadStatus, Store, UncheckedRecord};
 
 use super::TransactionContext;
 use crate::escaped::EscapeKey;
@@ -93,21 +92,18 @@ fn halves_of(record: &Record<'_>) -> Vec<u64> {
     body.split(',').filter_map(|offset| offset.parse().ok()).collect()
 }
 
-pub(crate) struct StoredTransactionQueues<'a> {
-    pub broker: &'a TransactionContext<'a>,
-}
-
-impl StoredTransactionQueues<'_> {
-    fn entries(
+impl TransactionContext<'_> {
+    /// At most `most` records of a queue. Skips expired ones.
+    fn records(
         &self,
         topic: &'static str,
         from: u64,
-        max_messages: u32,
-    ) -> Result<(Vec<ConsumeQueueEntry>, u64), TransactionError> {
+        most: u32,
+    ) -> Result<MessageChunk<Bytes>, TransactionError> {
         let mut entries = Vec::new();
-        let limits = ReadLimits { max_messages };
+        let limits = ReadLimits { max_messages: most };
         let at = i64::try_from(from).unwrap_or(i64::MAX);
-        let read = self.broker.store.read(topic, HALF_QUEUE_ID, at, limits, &mut |entry| {
+        let read = self.store.read(topic, HALF_QUEUE_ID, at, limits, &mut |entry| {
             entries.push(*entry);
             false
         });
@@ -119,31 +115,12 @@ impl StoredTransactionQueues<'_> {
             | ReadStatus::OffsetOverflowBadly => from,
             _ => u64::try_from(read.next_offset).unwrap_or(from),
         };
-        Ok((entries, next))
-    }
-
-    /// The records of a queue. Skips expired ones.
-    fn records(
-        &self,
-        topic: &'static str,
-        from: u64,
-    ) -> Result<MessageChunk<Bytes>, TransactionError> {
-        self.some_records(topic, from, ENTRIES_PER_READ)
-    }
-
-    fn some_records(
-        &self,
-        topic: &'static str,
-        from: u64,
-        most: u32,
-    ) -> Result<MessageChunk<Bytes>, TransactionError> {
-        let (entries, next) = self.entries(topic, from, most)?;
         let mut messages = Vec::with_capacity(entries.len());
         for entry in entries {
             let offset = entry.queue_offset.0;
-            match self.broker.store.record_of(topic, HALF_QUEUE_ID, &entry)? {
+            match self.store.record_of(topic, HALF_QUEUE_ID, &entry)? {
                 Some(found) => messages.push((offset, found.for_broker())),
-                None if entry.physical_offset < self.broker.store.min_physical_offset() => {}
+                None if entry.physical_offset < self.store.min_physical_offset() => {}
                 None => {
                     let at = entry.physical_offset;
                     skua_coverage::error!(topic, offset, %at, "a queue entry is skipped, because the log has no such record");
@@ -168,44 +145,46 @@ impl StoredTransactionQueues<'_> {
             properties: properties.as_bytes(),
             ..NewRecord::copy_of(record)
         };
-        Ok(self.broker.store.append(&message, now)?)
+        Ok(self.store.append(&message, now)?)
     }
 
-    /// Stores a half message again that was given up, so that its producer is asked again.
-    pub(crate) fn resume(
-        &self,
-        record: &Record<'_>,
-        now: Millis,
-    ) -> Result<(u64, HalfMessageHash), TransactionError> {
+    /// Takes back a message that was given up, and asks its producer again.
+    pub(crate) fn resume(&self, record: &Record<'_>, now: Millis) -> Result<(), TransactionError> {
+        let shared = self.queue(now)?;
+        let mut queue = lock(&shared);
         let mut properties = editor(record);
         properties.set(properties::TRANSACTION_CHECK_TIMES, "0");
         let receipt = self.store_as(record, HALF_TOPIC, &properties, now)?;
-        Ok((receipt.queue_offset.0, identity(record)))
+        queue.set_copy(identity(record), receipt.queue_offset.0);
+        drop(queue);
+        self.state.arm(self.clock, &self.settings.load(), now);
+        Ok(())
     }
 }
 
-impl TransactionQueues for StoredTransactionQueues<'_> {
+impl TransactionQueues for TransactionContext<'_> {
     type Message = HalfMessage;
     type Error = TransactionError;
 
     fn half_messages(&self, from: u64) -> Result<MessageChunk<HalfMessage>, TransactionError> {
-        let MessageChunk { messages, next } = self.records(HALF_TOPIC, from)?;
+        let MessageChunk { messages, next } = self.records(HALF_TOPIC, from, ENTRIES_PER_READ)?;
         let messages = messages.into_iter().map(|(offset, bytes)| (offset, HalfMessage(bytes)));
         Ok(MessageChunk { messages: messages.collect(), next })
     }
 
     fn half_message(&self, offset: u64) -> Result<Option<HalfMessage>, TransactionError> {
-        let MessageChunk { messages, .. } = self.some_records(HALF_TOPIC, offset, 1)?;
+        let MessageChunk { messages, .. } = self.records(HALF_TOPIC, offset, 1)?;
         let found = messages.into_iter().find(|(at, _)| *at == offset);
         Ok(found.map(|(_, bytes)| HalfMessage(bytes)))
     }
 
     fn log_end(&self) -> u64 {
-        self.broker.store.appended().0
+        self.store.appended().0
     }
 
     fn op_messages(&self, from: u64) -> Result<MessageChunk<Vec<u64>>, TransactionError> {
-        let MessageChunk { messages, next } = self.records(OP_HALF_TOPIC, from)?;
+        let MessageChunk { messages, next } =
+            self.records(OP_HALF_TOPIC, from, ENTRIES_PER_READ)?;
         let mut settled = Vec::with_capacity(messages.len());
         for (offset, bytes) in messages {
             let record = Record::parse(&bytes)?;
@@ -218,7 +197,7 @@ impl TransactionQueues for StoredTransactionQueues<'_> {
         &self,
         half: &HalfMessage,
     ) -> Result<Vec<CommittedMessage>, TransactionError> {
-        let store = self.broker.store;
+        let store = self.store;
         let from = PhysicalOffset(half.record().physical_offset().max(0) as u64);
         let mut halves = Vec::new();
         store.walk(from, store.visible(), &mut |record| {
@@ -253,7 +232,7 @@ impl TransactionQueues for StoredTransactionQueues<'_> {
             }
         }
         // Java: a value that is no number of seconds means the broker's own timeout.
-        let own = self.broker.settings().broker.transaction_time_out;
+        let own = self.settings.load().broker.transaction_time_out;
         let immunity_ms = immunity.map(|text| match text.parse::<i64>() {
             Ok(seconds) if seconds != -1 => seconds.saturating_mul(1000).min(CHECK_IMMUNITY_MS_MAX),
             _ => own,
@@ -271,10 +250,10 @@ impl TransactionQueues for StoredTransactionQueues<'_> {
     }
 
     fn adopt_decision(&self, half: &HalfMessage, now: Millis) -> bool {
-        let escaped = self.broker.escaped;
+        let escaped = self.escaped;
         escaped.has(|| EscapeKey::ended(half.identity()))
             || escaped.has(|| EscapeKey::committed(half.identity()))
-                && super::deliver(self.broker, &half.record(), Store::append, now).is_ok()
+                && super::deliver(self, &half.record(), Store::append, now).is_ok()
     }
 
     fn is_for_ever(error: &TransactionError) -> bool {
@@ -331,7 +310,7 @@ impl TransactionQueues for StoredTransactionQueues<'_> {
             msg_id: unique_id.clone(),
             transaction_id: unique_id,
             offset_msg_id: Some(offset_id(record.store_host(), copy.physical_offset).into()),
-            bname: Some(self.broker.identity.name.as_str().into()),
+            bname: Some(self.identity.name.as_str().into()),
         };
         let encoded = properties.encode();
         let mut body = Vec::new();
@@ -348,8 +327,8 @@ impl TransactionQueues for StoredTransactionQueues<'_> {
         let offset = QueueOffset(copy.queue_offset);
         record::stamp(&mut body, offset, copy.physical_offset, record.store_timestamp());
         let question = Command::request(&header).with_body(body);
-        if !self.broker.producers.notify_one((group, topic), &question, self.broker.authorizer) {
-            drop(relay::send(self.broker.runtime, &question, None));
+        if !self.producers.notify_one((group, topic), &question, self.authorizer) {
+            drop(relay::send(self.runtime, &question, None));
             skua_coverage::warn!(
                 group,
                 topic,
@@ -364,12 +343,12 @@ impl TransactionQueues for StoredTransactionQueues<'_> {
         why: GiveUpReason,
         now: Millis,
     ) -> Result<(), TransactionError> {
-        self.broker.metadata_log.ensure_own_topic(CHECK_MAX_TIME_TOPIC, now)?;
+        self.metadata_log.ensure_own_topic(CHECK_MAX_TIME_TOPIC, now)?;
         let record = message.record();
         let receipt = self.store_as(&record, CHECK_MAX_TIME_TOPIC, &editor(&record), now)?;
         let topic = record.properties().get(properties::REAL_TOPIC).unwrap_or_default();
         let moved_to = receipt.queue_offset.0;
-        self.broker.stats.count_given_up();
+        self.stats.count_given_up();
         skua_coverage::warn!(
             group = record.properties().get(properties::PGROUP),
             topic,
@@ -388,12 +367,12 @@ impl TransactionQueues for StoredTransactionQueues<'_> {
         let mut encoded = Vec::new();
         properties::append(&mut encoded, properties::TAGS, REMOVE_TAG);
         properties::append(&mut encoded, properties::WAIT, "true");
-        let host = self.broker.identity.store_host;
+        let host = self.identity.store_host;
         let message = NewRecord {
             body: body.as_bytes(),
             properties: &encoded,
             ..NewRecord::own(OP_HALF_TOPIC, HALF_QUEUE_ID, host, now)
         };
-        Ok(self.broker.store.append(&message, now)?.queue_offset.0)
+        Ok(self.store.append(&message, now)?.queue_offset.0)
     }
 }
