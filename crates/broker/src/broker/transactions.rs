@@ -33,9 +33,7 @@ use crate::runtime::{BrokerRuntime, ScheduledTaskKind};
 use crate::settings::LiveSettings;
 use crate::tables::MetadataTables;
 use crate::transaction::TransactionError;
-use crate::transaction::half_queue::{
-    HalfQueue, HalfState, TransactionCheckOptions, TransactionOffsets,
-};
+use crate::transaction::half_queue::{HalfQueue, TransactionCheckOptions, TransactionOffsets};
 use crate::transaction::work::{
     self, CheckOutcome, CheckRound, RequeuedHalfMessage, TransactionQueues as _,
 };
@@ -438,7 +436,7 @@ pub(super) fn for_each_open(
     let end = broker.store.max_offset(HALF_TOPIC, HALF_QUEUE_ID).map_or(0, |end| end.0);
     for offset in queue.open(end, usize::MAX).1 {
         if let Some(half) = broker.half_message(offset)?
-            && queue.state_of(offset, || half.identity()) == HalfState::Open(offset)
+            && queue.open_at(offset, || half.identity()) == Some(offset)
         {
             each(half);
         }
@@ -510,7 +508,7 @@ fn settle(
 ) -> Result<EndTransactionResult, TransactionError> {
     let record = half.record();
     let offset = record.queue_offset().max(0) as u64;
-    let HalfState::Open(live) = queue.state_of(offset, || half.identity()) else {
+    let Some(live) = queue.open_at(offset, || half.identity()) else {
         if is_awaited {
             // The record that settled the transaction may be very new.
             write_ops(broker, &mut queue, now)?;

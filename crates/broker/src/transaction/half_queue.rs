@@ -101,14 +101,6 @@ pub(crate) enum CheckAction {
     Discard(GiveUpReason),
 }
 
-/// Whether a half message can be settled.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum HalfState {
-    /// It can be settled. The number is its current queue offset.
-    Open(u64),
-    Settled,
-}
-
 /// The offsets of `CID_RMQ_SYS_TRANS`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TransactionOffsets {
@@ -124,7 +116,7 @@ struct OpMessage {
     last_half: u64,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct HalfQueue {
     /// All half messages before this offset are settled, except those in `immune`.
     next: u64,
@@ -153,19 +145,10 @@ impl HalfQueue {
     pub(crate) fn new(progress: TransactionOffsets, now: Millis) -> Self {
         Self {
             next: progress.half,
-            immune: BTreeMap::new(),
-            immune_until: BTreeSet::new(),
-            immune_len: 0,
-            moves_before: 0,
-            settled: OffsetRanges::default(),
-            unwritten: VecDeque::new(),
-            unwritten_len: 0,
             last_write: now,
-            ops: VecDeque::new(),
             op_next: progress.op,
-            copies: HashMap::new(),
-            copies_by_offset: BTreeMap::new(),
             noted: progress.half,
+            ..Self::default()
         }
     }
 
@@ -221,12 +204,13 @@ impl HalfQueue {
 
     // ---- settling
 
-    /// `identity` is called only if there are copies, because it computes a hash.
-    pub(crate) fn state_of(
+    /// The present queue offset of a half message; `None` if it is settled. `identity` is called only
+    /// if there are copies, because it computes a hash.
+    pub(crate) fn open_at(
         &self,
         offset: u64,
         identity: impl FnOnce() -> HalfMessageHash,
-    ) -> HalfState {
+    ) -> Option<u64> {
         let live = match self.has_copies().then(identity).and_then(|it| self.copies.get(&it)) {
             Some(&copy) if copy > offset => copy,
             _ => offset,
@@ -236,7 +220,7 @@ impl HalfQueue {
         } else {
             !self.settled.contains(live)
         };
-        if is_open { HalfState::Open(live) } else { HalfState::Settled }
+        is_open.then_some(live)
     }
 
     /// The number of open half messages before `end`, and the offsets of the first `most` of them.

@@ -15,7 +15,7 @@ use skua_protocol::{Millis, PhysicalOffset};
 use skua_seeds::Random;
 
 use super::half_queue::{
-    GiveUpReason, HalfMessageHash, HalfMessageInfo, HalfQueue, HalfState, TransactionCheckOptions,
+    GiveUpReason, HalfMessageHash, HalfMessageInfo, HalfQueue, TransactionCheckOptions,
     TransactionOffsets,
 };
 use super::work::{
@@ -307,7 +307,7 @@ impl TransactionSimulation {
         // A crash may have removed the half message, and another one may have its offset.
         let Some(half) = self.log.half_at(offset).filter(|half| half.id == id) else { return };
         let mut queue = lock(&self.queue);
-        let HalfState::Open(live) = queue.state_of(offset, || half.half.identity) else { return };
+        let Some(live) = queue.open_at(offset, || half.half.identity) else { return };
         if commit {
             let made = Record::Final { id, half_position: half.position };
             if self.log.append(made).is_err() {

@@ -7,7 +7,7 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset};
 
 use super::half_queue::{
-    CheckAction, GiveUpReason, HalfMessageHash, HalfMessageInfo, HalfQueue, HalfState,
+    CheckAction, GiveUpReason, HalfMessageHash, HalfMessageInfo, HalfQueue,
     TransactionCheckOptions, TransactionOffsets,
 };
 
@@ -105,7 +105,7 @@ pub(crate) fn load<Q: TransactionQueues>(
         for (offset, message) in chunk.messages {
             let half = queues.half(&message);
             queue.found_half(offset, &half);
-            if queue.state_of(offset, || half.identity) != HalfState::Settled {
+            if queue.open_at(offset, || half.identity).is_some() {
                 first.get_or_insert(message);
             }
         }
@@ -117,8 +117,7 @@ pub(crate) fn load<Q: TransactionQueues>(
     // After a crash, and after every stop of Java's broker, some op messages are missing.
     if let Some(first) = first {
         for committed in queues.committed_since(&first)? {
-            let state_of = queue.state_of(committed.half_offset, || committed.identity);
-            if let HalfState::Open(offset) = state_of {
+            if let Some(offset) = queue.open_at(committed.half_offset, || committed.identity) {
                 queue.settle(offset);
             }
         }
@@ -224,7 +223,7 @@ fn work_on<Q: TransactionQueues>(
     rules: &TransactionCheckOptions,
 ) -> Result<CheckOutcome, Q::Error> {
     let half = queues.half(message);
-    if queue.state_of(offset, || half.identity) == HalfState::Open(offset)
+    if queue.open_at(offset, || half.identity) == Some(offset)
         && queues.adopt_decision(message, now)
     {
         queue.settle(offset);
