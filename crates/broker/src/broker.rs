@@ -213,7 +213,6 @@ impl Broker {
             unique_counter: AtomicU16::new(0),
         };
         let expire_after_ms = broker.channel_expired_timeout;
-        let transactions = Transactions::new();
         let is_complete = !broker.enable_slave_acting_master || broker.skip_pre_online;
         let escaped = Arc::new(EscapedMessages::open(store.config_files(), is_complete, now));
         let asked = escaped.clone();
@@ -259,7 +258,7 @@ impl Broker {
             delay,
             pop,
             lite: LiteTopicState::new(now),
-            transactions,
+            transactions: Transactions::default(),
             expired_unread,
             oldest_unread: expiry::OldestUnreadCache::default(),
             counters: BrokerCounters::new(now),

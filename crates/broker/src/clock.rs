@@ -57,10 +57,10 @@ impl BrokerClock {
         Self {
             started: now,
             latest: AtomicI64::new(now.0),
-            next_runs: ScheduledTaskKind::ALL.map(|_| WakeupTime::off()),
-            save_offsets: WakeupTime::off(),
-            log_tables: WakeupTime::off(),
-            export_tables: WakeupTime::off(),
+            next_runs: Default::default(),
+            save_offsets: WakeupTime::default(),
+            log_tables: WakeupTime::default(),
+            export_tables: WakeupTime::default(),
             deadlines: Arc::default(),
             running: Default::default(),
             runtime,
@@ -123,12 +123,14 @@ impl BrokerClock {
 /// The time at which some work is due.
 pub(crate) struct WakeupTime(AtomicI64);
 
-impl WakeupTime {
-    const NO_DEADLINE: i64 = i64::MAX;
-
-    pub(crate) fn off() -> Self {
+impl Default for WakeupTime {
+    fn default() -> Self {
         Self(AtomicI64::new(Self::NO_DEADLINE))
     }
+}
+
+impl WakeupTime {
+    const NO_DEADLINE: i64 = i64::MAX;
 
     pub(crate) fn at(&self) -> Option<Millis> {
         Some(Millis(self.0.load(Ordering::SeqCst))).filter(|at| at.0 != Self::NO_DEADLINE)

@@ -22,7 +22,7 @@ use skua_store::{
     Store, UncheckedRecord,
 };
 
-use crate::clock::is_due;
+use crate::clock::{WakeupTime, earlier};
 use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::stats::Traffic;
 
@@ -40,8 +40,6 @@ const SEARCH_READS_MAX: u32 = 256;
 const DELAY_LEVELS_MIN: usize = 32;
 /// The delay of a level that is not configured. Its messages keep their delivery times.
 const UNCONFIGURED_LEVEL_DELAY_MS: i64 = 10 * 365 * 24 * 3_600_000;
-/// The value of `due` for a level without waiting messages.
-const NO_DEADLINE: i64 = i64::MAX;
 
 /// `messageDelayLevel` has a value that is not a delay.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -71,8 +69,8 @@ struct DelayLevel {
     delay_ms: i64,
     /// Queue offset of the first message that is not delivered.
     next: AtomicI64,
-    /// When that message is due, or [`NO_DEADLINE`].
-    due: AtomicI64,
+    /// When that message is due.
+    due: WakeupTime,
     /// Delivered messages that the group has not agreed on yet.
     under_way: Mutex<Option<UnconfirmedDelivery>>,
     steps_back: Mutex<DeliveryTimeRegressions>,
@@ -145,6 +143,10 @@ pub(crate) struct DelayLevels {
     configured: usize,
     file: ConfigFile,
     saving: Mutex<PersistState>,
+    /// Milliseconds between two writes of the file (`flushDelayOffsetInterval`).
+    interval_ms: i64,
+    /// When the file is written, if something has changed.
+    save_at: WakeupTime,
 }
 
 struct PersistState {
@@ -153,10 +155,6 @@ struct PersistState {
     deliveries: u64,
     /// Deliveries between two changes of the version (`delayOffsetUpdateVersionStep`).
     version_step: u64,
-    /// Milliseconds between two writes of the file (`flushDelayOffsetInterval`).
-    interval_ms: i64,
-    /// When the file is written; `None` if nothing has changed.
-    save_at: Option<Millis>,
 }
 
 /// Why the master's progress was not copied.
@@ -192,12 +190,11 @@ impl DelayLevels {
         let levels = (1..).zip(all).map(|(level, delay_ms)| DelayLevel {
             delay_ms,
             next: AtomicI64::new(offsets.offset_table.get(&level).copied().unwrap_or(0).max(0)),
-            // The first run looks for messages that wait since before the start.
-            due: AtomicI64::new(i64::MIN),
+            due: WakeupTime::default(),
             under_way: Mutex::default(),
             steps_back: Mutex::default(),
         });
-        Ok(Self {
+        let levels = Self {
             levels: levels.collect(),
             configured: delays_ms.len(),
             file,
@@ -205,10 +202,12 @@ impl DelayLevels {
                 version: offsets.data_version,
                 deliveries: 0,
                 version_step: rules.version_step.max(1),
-                interval_ms: rules.interval_ms,
-                save_at: None,
             }),
-        })
+            interval_ms: rules.interval_ms,
+            save_at: WakeupTime::default(),
+        };
+        levels.rescan();
+        Ok(levels)
     }
 
     /// The level for a message that asks for `level`. The highest level if it asks for more.
@@ -220,8 +219,7 @@ impl DelayLevels {
     /// its level.
     pub(crate) fn arrived(&self, queue: QueueId, deliver_at: i64) -> Option<Millis> {
         let level = self.levels.get(queue.0 as usize)?;
-        let before = level.due.fetch_min(deliver_at, Ordering::AcqRel);
-        (deliver_at < before).then_some(Millis(deliver_at))
+        level.due.set(Millis(deliver_at)).then_some(Millis(deliver_at))
     }
 
     /// Delivers some of the due messages of each level, and reports each to `delivered`. Returns when
@@ -235,12 +233,9 @@ impl DelayLevels {
     ) -> Option<Millis> {
         let mut next = None;
         for (queue, level) in (0..).map(QueueId).zip(&self.levels) {
-            let due = Millis(level.due.load(Ordering::Acquire));
-            if is_due(due, level.delay_ms.max(RETRY_DELAY_MS), now) {
-                self.deliver(store, epoch, delivered, queue, level, now);
-            }
-            let due = level.due.load(Ordering::Acquire);
-            next = crate::clock::earlier(next, (due != NO_DEADLINE).then_some(Millis(due)));
+            let deliver = || self.deliver(store, epoch, delivered, queue, level, now);
+            let due = level.due.run_due(level.delay_ms.max(RETRY_DELAY_MS), now, deliver);
+            next = earlier(next, due);
         }
         next
     }
@@ -254,11 +249,9 @@ impl DelayLevels {
         level: &DelayLevel,
         now: Millis,
     ) {
-        // Messages that arrive from now on set the time again.
-        level.due.store(NO_DEADLINE, Ordering::Release);
         let mut under_way = lock(&level.under_way);
         self.settle(store, queue, level, &mut under_way, now);
-        let mut due = now.plus(COMMIT_POLL_INTERVAL_MS).0;
+        let mut due = Some(now.plus(COMMIT_POLL_INTERVAL_MS));
         if under_way.is_none() {
             let started_at = level.next.load(Ordering::Relaxed);
             let mut next = started_at;
@@ -272,7 +265,9 @@ impl DelayLevels {
                 due = next_due;
             }
         }
-        level.due.fetch_min(due, Ordering::AcqRel);
+        if let Some(due) = due {
+            level.due.set(due);
+        }
     }
 
     /// Counts the confirmed deliveries of all levels, so that the next master does not repeat them.
@@ -317,14 +312,14 @@ impl DelayLevels {
         level: &DelayLevel,
         next: &mut i64,
         now: Millis,
-    ) -> i64 {
+    ) -> Option<Millis> {
         let mut left = DELIVERIES_PER_STEP_MAX;
         while left > 0 {
             let Some(mut waiting) = waiting(store, queue, next) else {
-                return now.plus(RETRY_DELAY_MS).0;
+                return Some(now.plus(RETRY_DELAY_MS));
             };
             if waiting.is_empty() {
-                return NO_DEADLINE;
+                return None;
             }
             waiting.truncate(left);
             left -= waiting.len();
@@ -332,13 +327,13 @@ impl DelayLevels {
                 if entry.deliver_at > now.0 {
                     let due = level.due_time(store, queue, entry, now);
                     if due > now.0 {
-                        return due;
+                        return Some(Millis(due));
                     }
                 }
                 if let Err(error) = store_again(store, delivered, entry, now) {
                     if matches!(error, DeliveryError::Transient(_) | DeliveryError::Damaged(_)) {
                         skua_coverage::warn!(%error, "a delayed message cannot be delivered now");
-                        return now.plus(RETRY_DELAY_MS).0;
+                        return Some(now.plus(RETRY_DELAY_MS));
                     }
                     let offset = entry.physical_offset;
                     skua_coverage::error!(%offset, cause = %error, "a delayed message is skipped");
@@ -346,7 +341,7 @@ impl DelayLevels {
                 *next = entry.queue_offset + 1;
             }
         }
-        now.0
+        Some(now)
     }
 
     fn note(&self, deliveries: u64, now: Millis) {
@@ -356,23 +351,19 @@ impl DelayLevels {
             saving.deliveries = 0;
             saving.version.bump(now);
         }
-        let at = now.plus(saving.interval_ms);
-        saving.save_at.get_or_insert(at);
+        if self.save_at.at().is_none() {
+            self.save_at.set(now.plus(self.interval_ms));
+        }
     }
 
     /// Writes the file if that is due. Returns when to call this again.
     pub(crate) fn save_due(&self, now: Millis) -> Option<Millis> {
-        let save_at = lock(&self.saving).save_at?;
-        if !is_due(save_at, lock(&self.saving).interval_ms, now) {
-            return Some(save_at);
-        }
-        // Before the write, because deliveries go on meanwhile.
-        lock(&self.saving).save_at = None;
-        if let Err(error) = self.save() {
-            skua_coverage::error!(%error, "progress of delayed messages not saved");
-            self.note(0, now);
-        }
-        lock(&self.saving).save_at
+        self.save_at.run_due(self.interval_ms, now, || {
+            if let Err(error) = self.save() {
+                skua_coverage::error!(%error, "progress of delayed messages not saved");
+                self.note(0, now);
+            }
+        })
     }
 
     pub(crate) fn save(&self) -> Result<(), SaveError> {
@@ -408,19 +399,19 @@ impl DelayLevels {
             if let Some(level) = nth.and_then(|nth| self.levels.get(nth)) {
                 level.next.store((*next).max(0), Ordering::Relaxed);
                 // Look for waiting messages in the first run as master.
-                level.due.store(i64::MIN, Ordering::Release);
+                level.due.set(Millis(i64::MIN));
             }
         }
         lock(&self.saving).version = offsets.data_version;
         Ok(self.save()?)
     }
 
-    /// This broker became master. The next run looks for waiting messages, like after a start.
+    /// This broker has started, or became master. The next run looks for waiting messages.
     pub(crate) fn rescan(&self) {
         for level in &self.levels {
             *lock(&level.under_way) = None;
             *lock(&level.steps_back) = DeliveryTimeRegressions::default();
-            level.due.store(i64::MIN, Ordering::Release);
+            level.due.set(Millis(i64::MIN));
         }
     }
 

@@ -47,7 +47,7 @@ impl FilterRegistry {
         if let Some(loaded) = file.load(json::from_trusted)? {
             table.load(loaded, now);
         }
-        let (any, due) = (AtomicBool::new(false), WakeupTime::off());
+        let (any, due) = (AtomicBool::new(false), WakeupTime::default());
         let registry = Self { table: Mutex::new(table), any, due, file };
         registry.note_changed(&lock(&registry.table), now);
         Ok(registry)

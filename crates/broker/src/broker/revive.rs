@@ -333,10 +333,7 @@ impl PopReviver<'_> {
     #[inline]
     pub(crate) fn revive_entry_arrived(&self) {
         let at = self.clock.now().plus(READ_DELAY_MS);
-        let read_at = &self.pop.read_at;
-        if read_at.load(Ordering::Relaxed) == i64::MAX
-            && read_at.swap(at.0, Ordering::SeqCst) == i64::MAX
-        {
+        if self.pop.read_at.at().is_none() && self.pop.read_at.set(at) {
             self.clock.wake_at(ScheduledTaskKind::Deliveries, at);
         }
     }
@@ -376,15 +373,14 @@ impl PopReviver<'_> {
     }
 
     fn follow_revive_topic(&self, since: AcceptingSince, now: Millis) -> Option<Millis> {
-        let read_at = Millis(self.pop.read_at.load(Ordering::SeqCst));
+        let read_at = self.pop.read_at.at();
         let barrier = *lock(&self.pop.barrier);
         let due = barrier.is_some() || self.next_due_pop().is_some_and(|due| due <= now);
-        if !is_due(read_at, READ_DELAY_MS, now) && !due {
-            let read_at = (read_at.0 != i64::MAX).then_some(read_at);
+        if !due && read_at.is_none_or(|at| !is_due(at, READ_DELAY_MS, now)) {
             return earlier(read_at, self.next_due_pop());
         }
         // Entries that arrive from now on set the time again.
-        self.pop.read_at.store(i64::MAX, Ordering::SeqCst);
+        self.pop.read_at.clear();
         // An acknowledgement counts if it was stored before the message was due.
         let (end, time) = barrier.unwrap_or((self.store.appended(), now));
         let readable = self.store.dispatched() >= end;
@@ -398,7 +394,7 @@ impl PopReviver<'_> {
         if self.pop.revivals.iter().any(|revival| lock(revival).is_unreadable) {
             // No further entry may arrive that would cause the next read.
             let at = now.plus(READ_DELAY_MS);
-            self.pop.read_at.fetch_min(at.0, Ordering::SeqCst);
+            self.pop.read_at.set(at);
             next = Some(at);
         }
         if due && !readable {

@@ -23,7 +23,7 @@ use super::metadata_log::MetadataLog;
 use super::scheduler::MetadataScheduler;
 use super::statistics::Statistics;
 use crate::client::ProducerRegistry;
-use crate::clock::{BrokerClock, earlier, is_due};
+use crate::clock::{BrokerClock, WakeupTime, earlier, is_due};
 use crate::escaped::{EscapeKey, EscapedMessages};
 use crate::group_queue::GroupQueue;
 use crate::identity::BrokerIdentity;
@@ -45,8 +45,6 @@ pub(crate) use stored::RESERVED_PROPERTY_BYTES;
 /// Pause after the store has refused work, and before the offset of the op queue follows that of
 /// the half queue.
 const RETRY_DELAY_MS: i64 = 1000;
-/// No round is due.
-const NO_DEADLINE: i64 = i64::MAX;
 const HOUR_MS: i64 = 60 * 60 * 1000;
 /// A short `fileReservedTime` gives no transaction up, because the file of an open one is kept.
 const TRANSACTION_TTL_HOURS_MIN: i32 = 72;
@@ -115,7 +113,7 @@ pub(crate) struct Transactions {
     under_way: Mutex<Option<(Epoch, PhysicalOffset, TransactionOffsets)>>,
     round: Mutex<Option<CheckRound>>,
     /// When the next round begins.
-    round_due: AtomicI64,
+    round_due: WakeupTime,
     /// The offset after the last half message that a client has sent.
     end: AtomicU64,
     /// The log before this physical offset is due for deletion.
@@ -123,14 +121,6 @@ pub(crate) struct Transactions {
 }
 
 impl Transactions {
-    pub(crate) fn new() -> Self {
-        Self {
-            // The first round finds out whether there are open transactions.
-            round_due: AtomicI64::new(i64::MIN),
-            ..Self::default()
-        }
-    }
-
     /// Lets the next round store all half messages before `end` again, because their file must go.
     pub(super) fn move_before(&self, end: PhysicalOffset) {
         self.expires_before.store(end.0, Ordering::Release);
@@ -143,7 +133,8 @@ impl Transactions {
         *lock(&self.kept) = None;
         *lock(&self.under_way) = None;
         *lock(&self.round) = None;
-        self.round_due.store(i64::MIN, Ordering::Release);
+        // The first round finds out whether there are open transactions.
+        self.round_due.set(Millis(i64::MIN));
     }
 
     /// A half message was stored at this offset. A round must look at it.
@@ -162,7 +153,7 @@ impl Transactions {
 
     fn arm(&self, clock: &BrokerClock, settings: &Settings, now: Millis) {
         let at = now.plus(settings.broker.transaction_check_interval);
-        if self.round_due.fetch_min(at.0, Ordering::AcqRel) > at.0 {
+        if self.round_due.set(at) {
             clock.wake_at(ScheduledTaskKind::Deliveries, at);
         }
     }
@@ -336,11 +327,12 @@ impl TransactionContext<'_> {
         let round = match *under_way {
             Some(round) => round,
             None => {
-                let due = self.state.round_due.load(Ordering::Acquire);
-                if !is_due(Millis(due), settings.broker.transaction_check_interval, now) {
-                    return Ok((due != NO_DEADLINE).then_some(Millis(due)));
+                let due = self.state.round_due.at();
+                if due.is_none_or(|at| !is_due(at, settings.broker.transaction_check_interval, now))
+                {
+                    return Ok(due);
                 }
-                self.state.round_due.store(NO_DEADLINE, Ordering::Release);
+                self.state.round_due.clear();
                 if self.offsets_were_set() {
                     skua_coverage::warn!(
                         "consumer offsets of {TRANSACTION_GROUP} were set, so the half messages are read again"
@@ -362,8 +354,7 @@ impl TransactionContext<'_> {
         if is_behind || queue.has_copies() || queue.has_immune() {
             self.state.arm(self.clock, settings, now);
         }
-        let due = self.state.round_due.load(Ordering::Acquire);
-        Ok((due != NO_DEADLINE).then_some(Millis(due)))
+        Ok(self.state.round_due.at())
     }
 
     /// Commits the queue's offsets as consumer offsets. Returns when to look again.

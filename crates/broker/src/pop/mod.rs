@@ -18,7 +18,7 @@ mod simulation;
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
 use skua_protocol::quota::{QuotaOwner, may_take};
@@ -26,6 +26,7 @@ use skua_protocol::sync::{lock, try_lock};
 use skua_protocol::{Millis, PhysicalOffset, QueueId};
 use skua_store::{AppendReceipt, Epoch};
 
+use crate::clock::WakeupTime;
 use crate::group_queue::GroupQueue;
 use crate::group_users::GroupUsers;
 use resume::ResumeOffsets;
@@ -51,8 +52,8 @@ pub(crate) struct PopState {
     pub revivals: Box<[Mutex<ReviveQueueState>]>,
     /// Check points that were pending in all queues after the last round.
     pub pending: AtomicUsize,
-    /// When the revive topic is read next; `i64::MAX` if it has no new entries.
-    pub read_at: AtomicI64,
+    /// When the revive topic is read next, if it has new entries.
+    pub read_at: WakeupTime,
     /// The end of the log when check points were due, and that time. Acknowledgements before this
     /// end count.
     pub barrier: Mutex<Option<(PhysicalOffset, Millis)>>,
@@ -78,7 +79,7 @@ impl PopState {
             revive_topic,
             revivals: (0..revive_queues.max(1)).map(|_| Mutex::default()).collect(),
             pending: AtomicUsize::new(0),
-            read_at: AtomicI64::new(i64::MAX),
+            read_at: WakeupTime::default(),
             barrier: Mutex::new(None),
             unconfirmed: Mutex::new(None),
             recovery: Mutex::default(),
