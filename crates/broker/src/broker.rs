@@ -45,7 +45,7 @@ use crate::audit_log::AuditLog;
 use crate::client::{ConsumerRegistry, ProducerRegistry, PulledSubscriptions};
 use crate::clock::BrokerClock;
 use crate::cold_data::ColdDataFlowControl;
-use crate::delay::{self as delay_levels, DelayLevels, PersistOptions};
+use crate::delay::{self as delay_levels, DelayLevels};
 use crate::escaped::EscapedMessages;
 use crate::expired_unread::{self, ExpiredUnreadTable};
 use crate::filter_registry::FilterRegistry;
@@ -176,10 +176,6 @@ impl Broker {
         )?);
 
         let delays = delay_levels::parse_levels(&stored.message_delay_level)?;
-        let rules = PersistOptions {
-            interval_ms: stored.flush_delay_offset_interval,
-            version_step: u64::try_from(broker.delay_offset_update_version_step).unwrap_or(1),
-        };
         // Each id up to the highest one costs memory, and a damaged record can have any id.
         const EARLIER_QUEUES_MAX: u32 = 1024;
         let queues_of = |topic: &str| {
@@ -187,8 +183,8 @@ impl Broker {
             last.map_or(0, |last| last.0 + 1)
         };
         let queues = queues_of(names::SCHEDULE_TOPIC) as usize;
-        let delay =
-            DelayLevels::open(&delays, queues, file(delay_levels::DELAY_OFFSET_FILE), rules, now)?;
+        let delay_file = file(delay_levels::DELAY_OFFSET_FILE);
+        let delay = DelayLevels::open(&delays, queues, delay_file, &settings, now)?;
         let expired_unread = ExpiredUnreadTable::open(file(expired_unread::EXPIRED_UNREAD_FILE));
 
         store.set_read_ahead(stored.data_read_ahead_enable);

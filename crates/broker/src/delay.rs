@@ -11,6 +11,7 @@
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicI64, Ordering};
 
+use skua_config::Settings;
 use skua_protocol::body::{DataVersion, DelayOffsets};
 use skua_protocol::names::{HALF_TOPIC, SCHEDULE_TOPIC};
 use skua_protocol::properties::{self, Properties, PropertiesEditor};
@@ -66,6 +67,7 @@ pub(crate) fn parse_levels(text: &str) -> Result<Vec<i64>, DelayLevelError> {
 }
 
 struct DelayLevel {
+    queue: QueueId,
     delay_ms: i64,
     /// Queue offset of the first message that is not delivered.
     next: AtomicI64,
@@ -79,12 +81,12 @@ struct DelayLevel {
 impl DelayLevel {
     /// When a message is due. A store time after `now` alone makes no message due, because the
     /// message may come from another clock, or from after the start of a long run.
-    fn due_time(&self, store: &Store, queue: QueueId, entry: &DelayedMessage, now: Millis) -> i64 {
+    fn due_time(&self, store: &Store, entry: &DelayedMessage, now: Millis) -> i64 {
         let Some(stored) = entry.store_time(store) else { return entry.deliver_at };
         // The level may have been made shorter since. Its older messages must not block the new ones.
         let own = stored.plus(self.delay_ms).0.min(entry.deliver_at);
         let mut steps = lock(&self.steps_back);
-        let search_again = (!steps.search(store, queue, entry)).then(|| now.plus(1));
+        let search_again = (!steps.search(store, entry)).then(|| now.plus(1));
         // If a later message was due before this one was stored, and the clock has passed both
         // times, then the later message has the wrong time.
         let later = steps.found.iter().map(|(_, stored)| stored.plus(self.delay_ms));
@@ -106,13 +108,13 @@ struct DeliveryTimeRegressions {
 
 impl DeliveryTimeRegressions {
     /// Finds the steps after `first`, and forgets the others. Returns false if entries are left.
-    fn search(&mut self, store: &Store, queue: QueueId, first: &DelayedMessage) -> bool {
+    fn search(&mut self, store: &Store, first: &DelayedMessage) -> bool {
         self.found.retain(|(offset, _)| *offset > first.queue_offset);
         if self.next <= first.queue_offset {
             (self.next, self.deliver_at) = (first.queue_offset + 1, first.deliver_at);
         }
         for _ in 0..SEARCH_READS_MAX {
-            let entries = waiting(store, queue, &mut self.next).unwrap_or_default();
+            let entries = waiting(store, first.queue, &mut self.next).unwrap_or_default();
             if entries.is_empty() {
                 return true;
             }
@@ -157,29 +159,13 @@ struct PersistState {
     version_step: u64,
 }
 
-/// Why the master's progress was not copied.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum OffsetSyncError {
-    #[error(transparent)]
-    Json(#[from] json::JsonError),
-    #[error(transparent)]
-    Save(#[from] SaveError),
-}
-
-/// How often the file is written, and how often its version changes.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct PersistOptions {
-    pub interval_ms: i64,
-    pub version_step: u64,
-}
-
 impl DelayLevels {
     /// The store has `queues` queues of levels.
     pub(crate) fn open(
         delays_ms: &[i64],
         queues: usize,
         file: ConfigFile,
-        rules: PersistOptions,
+        settings: &Settings,
         now: Millis,
     ) -> Result<Self, LoadError> {
         let offsets = file.load(json::from_trusted::<DelayOffsets>)?.unwrap_or_else(|| {
@@ -187,7 +173,8 @@ impl DelayLevels {
         });
         let all = delays_ms.iter().copied().chain(std::iter::repeat(UNCONFIGURED_LEVEL_DELAY_MS));
         let all = all.take(delays_ms.len().max(queues).max(DELAY_LEVELS_MIN));
-        let levels = (1..).zip(all).map(|(level, delay_ms)| DelayLevel {
+        let levels = (1i32..).zip(all).map(|(level, delay_ms)| DelayLevel {
+            queue: QueueId(level as u32 - 1),
             delay_ms,
             next: AtomicI64::new(offsets.offset_table.get(&level).copied().unwrap_or(0).max(0)),
             due: WakeupTime::default(),
@@ -201,9 +188,9 @@ impl DelayLevels {
             saving: Mutex::new(PersistState {
                 version: offsets.data_version,
                 deliveries: 0,
-                version_step: rules.version_step.max(1),
+                version_step: settings.broker.delay_offset_update_version_step.unsigned_abs(),
             }),
-            interval_ms: rules.interval_ms,
+            interval_ms: settings.store.flush_delay_offset_interval,
             save_at: WakeupTime::default(),
         };
         levels.rescan();
@@ -232,8 +219,8 @@ impl DelayLevels {
         now: Millis,
     ) -> Option<Millis> {
         let mut next = None;
-        for (queue, level) in (0..).map(QueueId).zip(&self.levels) {
-            let deliver = || self.deliver(store, epoch, delivered, queue, level, now);
+        for level in &self.levels {
+            let deliver = || self.deliver(store, epoch, delivered, level, now);
             let due = level.due.run_due(level.delay_ms.max(RETRY_DELAY_MS), now, deliver);
             next = earlier(next, due);
         }
@@ -245,20 +232,19 @@ impl DelayLevels {
         store: &Store,
         epoch: Option<Epoch>,
         delivered: &dyn Fn(&str, Traffic),
-        queue: QueueId,
         level: &DelayLevel,
         now: Millis,
     ) {
         let mut under_way = lock(&level.under_way);
-        self.settle(store, queue, level, &mut under_way, now);
+        self.settle(store, level, &mut under_way, now);
         let mut due = Some(now.plus(COMMIT_POLL_INTERVAL_MS));
         if under_way.is_none() {
             let started_at = level.next.load(Ordering::Relaxed);
             let mut next = started_at;
-            let next_due = self.deliver_batch(store, delivered, queue, level, &mut next, now);
+            let next_due = self.deliver_batch(store, delivered, level, &mut next, now);
             if next != started_at {
                 *under_way = Some(UnconfirmedDelivery { epoch, end: store.appended(), next });
-                self.settle(store, queue, level, &mut under_way, now);
+                self.settle(store, level, &mut under_way, now);
             }
             let is_agreed = level.next.load(Ordering::Relaxed) == next;
             if is_agreed {
@@ -272,8 +258,8 @@ impl DelayLevels {
 
     /// Counts the confirmed deliveries of all levels, so that the next master does not repeat them.
     pub(crate) fn count_confirmed(&self, store: &Store, now: Millis) {
-        for (queue, level) in (0..).map(QueueId).zip(&self.levels) {
-            self.settle(store, queue, level, &mut lock(&level.under_way), now);
+        for level in &self.levels {
+            self.settle(store, level, &mut lock(&level.under_way), now);
         }
     }
 
@@ -281,7 +267,6 @@ impl DelayLevels {
     fn settle(
         &self,
         store: &Store,
-        queue: QueueId,
         level: &DelayLevel,
         under_way: &mut Option<UnconfirmedDelivery>,
         now: Millis,
@@ -295,7 +280,7 @@ impl DelayLevels {
                 self.note(messages, now);
             }
             Some(Err(_)) => skua_coverage::warn!(
-                level = queue.0 + 1,
+                level = level.queue.0 + 1,
                 messages,
                 "delayed messages are delivered again, because the group did not agree on the first delivery"
             ),
@@ -308,14 +293,13 @@ impl DelayLevels {
         &self,
         store: &Store,
         delivered: &dyn Fn(&str, Traffic),
-        queue: QueueId,
         level: &DelayLevel,
         next: &mut i64,
         now: Millis,
     ) -> Option<Millis> {
         let mut left = DELIVERIES_PER_STEP_MAX;
         while left > 0 {
-            let Some(mut waiting) = waiting(store, queue, next) else {
+            let Some(mut waiting) = waiting(store, level.queue, next) else {
                 return Some(now.plus(RETRY_DELAY_MS));
             };
             if waiting.is_empty() {
@@ -325,7 +309,7 @@ impl DelayLevels {
             left -= waiting.len();
             for entry in &waiting {
                 if entry.deliver_at > now.0 {
-                    let due = level.due_time(store, queue, entry, now);
+                    let due = level.due_time(store, entry, now);
                     if due > now.0 {
                         return Some(Millis(due));
                     }
@@ -391,19 +375,17 @@ impl DelayLevels {
         }
     }
 
-    /// Copies the master's progress, the content of its file, and writes it.
-    pub(crate) fn copy_from_master(&self, content: &[u8]) -> Result<(), OffsetSyncError> {
-        let offsets = json::from_trusted::<DelayOffsets>(content)?;
-        for (level, next) in &offsets.offset_table {
-            let nth = usize::try_from(*level).ok().and_then(|level| level.checked_sub(1));
-            if let Some(level) = nth.and_then(|nth| self.levels.get(nth)) {
+    /// Copies the master's progress, and writes it.
+    pub(crate) fn copy_from_master(&self, offsets: DelayOffsets) -> Result<(), SaveError> {
+        for (number, level) in (1..).zip(&self.levels) {
+            if let Some(next) = offsets.offset_table.get(&number) {
                 level.next.store((*next).max(0), Ordering::Relaxed);
                 // Look for waiting messages in the first run as master.
                 level.due.set(Millis(i64::MIN));
             }
         }
         lock(&self.saving).version = offsets.data_version;
-        Ok(self.save()?)
+        self.save()
     }
 
     /// This broker has started, or became master. The next run looks for waiting messages.
@@ -419,10 +401,10 @@ impl DelayLevels {
     /// such levels.
     pub(crate) fn correct(&self, store: &Store) -> Result<usize, DiskError> {
         let mut corrected = 0;
-        for (queue, level) in (0..).map(QueueId).zip(&self.levels) {
+        for level in &self.levels {
             let next = level.next.load(Ordering::Relaxed);
             if next > 0 {
-                let end = store.end_of_queue(SCHEDULE_TOPIC, queue)?.0 as i64;
+                let end = store.end_of_queue(SCHEDULE_TOPIC, level.queue)?.0 as i64;
                 corrected += usize::from(next > end);
                 level.next.store(next.min(end), Ordering::Relaxed);
             }
@@ -433,10 +415,10 @@ impl DelayLevels {
     /// The progress of each level that has had messages: level, offset of the next delivery, end of
     /// the queue.
     pub(crate) fn progress(&self, store: &Store) -> Vec<(usize, i64, u64)> {
-        let with_messages = (0u32..).zip(&self.levels).filter_map(|(queue, level)| {
-            let max = store.max_offset(SCHEDULE_TOPIC, QueueId(queue))?;
+        let with_messages = self.levels.iter().filter_map(|level| {
+            let max = store.max_offset(SCHEDULE_TOPIC, level.queue)?;
             let next = level.next.load(Ordering::Relaxed);
-            Some((queue as usize + 1, next, max.0))
+            Some((level.queue.0 as usize + 1, next, max.0))
         });
         with_messages.collect()
     }

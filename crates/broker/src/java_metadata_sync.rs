@@ -214,8 +214,9 @@ impl SyncedOffsets {
         broker.tables.offsets.copy_from_master(self.offsets);
         broker.scheduler().wake_to_save_offsets(now);
         if !self.delays.is_empty() {
-            let copied = broker.delay.copy_from_master(&self.delays);
-            copied.map_err(with("progress of delayed messages"))?;
+            let table = "progress of delayed messages";
+            let delays = json::from_trusted(&self.delays).map_err(with(table))?;
+            broker.delay.copy_from_master(delays).map_err(with(table))?;
         }
         if let Some((checkpoint, metrics)) = self.timer
             && let Ok(metrics) = json::from_slice::<TimerMetrics>(&metrics)

@@ -179,9 +179,10 @@ fn javas_progress_file_is_understood() {
     let files = crate::files::tests::memory_files();
     let file_of = |name| ConfigFile::new(files.clone(), name);
     file_of(DELAY_OFFSET_FILE).save(|| file.into()).expect("memory");
-    let rules = PersistOptions { interval_ms: 10_000, version_step: 200 };
-    let levels = DelayLevels::open(&[1_000; 18], 0, file_of(DELAY_OFFSET_FILE), rules, Millis(0))
-        .expect("Java's");
+    let settings = TestBroker::new().broker.settings();
+    let levels =
+        DelayLevels::open(&[1_000; 18], 0, file_of(DELAY_OFFSET_FILE), &settings, Millis(0))
+            .expect("Java's");
     assert_eq!(levels.levels[0].next.load(Ordering::Relaxed), 2);
     let text = String::from_utf8(levels.encode()).expect("JSON");
     assert!(text.contains("\"counter\":17") && text.contains("\"1\":2"), "{text}");
