@@ -19,11 +19,12 @@ use skua_protocol::record::{NewRecord, Record};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, json};
 use skua_store::{
-    AppendError, ConsumeQueueEntry, DiskError, DueAction, Epoch, ReadError, ReadLimits, ReadStatus,
-    Store, UncheckedRecord,
+    ConsumeQueueEntry, DiskError, DueAction, Epoch, ReadError, ReadLimits, ReadStatus, Store,
+    UncheckedRecord,
 };
 
 use crate::clock::{WakeupTime, earlier};
+use crate::error::DeliveryError;
 use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::stats::Traffic;
 
@@ -314,13 +315,16 @@ impl DelayLevels {
                         return Some(Millis(due));
                     }
                 }
-                if let Err(error) = store_again(store, delivered, entry, now) {
-                    if matches!(error, DeliveryError::Transient(_) | DeliveryError::Damaged(_)) {
+                match store_again(store, delivered, entry, now) {
+                    Ok(()) => {}
+                    Err(DeliveryError::Transient(error)) => {
                         skua_coverage::warn!(%error, "a delayed message cannot be delivered now");
                         return Some(now.plus(RETRY_DELAY_MS));
                     }
-                    let offset = entry.physical_offset;
-                    skua_coverage::error!(%offset, cause = %error, "a delayed message is skipped");
+                    Err(DeliveryError::Permanent(cause)) => {
+                        let offset = entry.physical_offset;
+                        skua_coverage::error!(%offset, %cause, "a delayed message is skipped");
+                    }
                 }
                 *next = entry.queue_offset + 1;
             }
@@ -481,25 +485,6 @@ pub(crate) fn waiting(
     Some(entries)
 }
 
-/// Why a waiting message was not delivered.
-#[derive(Debug, thiserror::Error)]
-enum DeliveryError {
-    #[error("{0}")]
-    Transient(AppendError),
-    #[error("{0}")]
-    Damaged(ReadError),
-    #[error("it is not in the log")]
-    NotFound,
-    #[error("{0}")]
-    Unreadable(String),
-    #[error("it has no {0}")]
-    NoProperty(&'static str),
-    #[error("its real topic is {0}")]
-    ForbiddenTopic(&'static str),
-    #[error("{0}")]
-    NotStorable(AppendError),
-}
-
 /// Java: the delivered message keeps all its properties, even those for the delay.
 fn store_again(
     store: &Store,
@@ -507,25 +492,24 @@ fn store_again(
     entry: &DelayedMessage,
     now: Millis,
 ) -> Result<(), DeliveryError> {
-    let unreadable = |error: &dyn std::fmt::Display| DeliveryError::Unreadable(error.to_string());
-    let bytes = store
-        .record_of(SCHEDULE_TOPIC, entry.queue, &entry.entry)
-        .map_err(|error| match error {
-            ReadError::Disk(ref cause) if cause.hides_content() => DeliveryError::Damaged(error),
-            error => unreadable(&error),
-        })?
-        .ok_or(DeliveryError::NotFound)?
-        .for_broker();
-    let record = Record::parse(&bytes).map_err(|error| unreadable(&error))?;
+    let skipped = |why: &str| DeliveryError::Permanent(why.to_owned());
+    let bytes = match store.record_of(SCHEDULE_TOPIC, entry.queue, &entry.entry) {
+        Ok(found) => found.ok_or_else(|| skipped("it is not in the log"))?.for_broker(),
+        Err(error) if matches!(&error, ReadError::Disk(cause) if cause.hides_content()) => {
+            return Err(DeliveryError::Transient(error.to_string()));
+        }
+        Err(error) => return Err(skipped(&error.to_string())),
+    };
+    let record = Record::parse(&bytes)?;
     if store.due_action(&record, now) == DueAction::Skip {
         return Ok(());
     }
     let given = record.properties();
-    let topic = given.get(properties::REAL_TOPIC).ok_or(DeliveryError::NoProperty("REAL_TOPIC"))?;
+    let topic = given.get(properties::REAL_TOPIC).ok_or_else(|| skipped("it has no REAL_TOPIC"))?;
     let queue = given.get(properties::REAL_QID).and_then(|queue| queue.parse().ok());
-    let queue = queue.ok_or(DeliveryError::NoProperty("REAL_QID"))?;
+    let queue = queue.ok_or_else(|| skipped("it has no REAL_QID"))?;
     if topic == HALF_TOPIC {
-        return Err(DeliveryError::ForbiddenTopic(HALF_TOPIC));
+        return Err(skipped(&format!("its real topic is {HALF_TOPIC}")));
     }
     let without_crc = without_crc(given);
     let message = NewRecord {
@@ -534,15 +518,9 @@ fn store_again(
         properties: without_crc.as_deref().unwrap_or(given.encoded()),
         ..NewRecord::copy_of(&record)
     };
-    match store.append(&message, now) {
-        Ok(receipt) => {
-            let queue = message.queue_id.0 as i32;
-            delivered(topic, Traffic { queue, messages: 1, bytes: u64::from(receipt.size) });
-            Ok(())
-        }
-        Err(error) if error.is_of_the_message() => Err(DeliveryError::NotStorable(error)),
-        Err(error) => Err(DeliveryError::Transient(error)),
-    }
+    let bytes = u64::from(store.append(&message, now)?.size);
+    delivered(topic, Traffic { queue: message.queue_id.0 as i32, messages: 1, bytes });
+    Ok(())
 }
 
 /// The properties without their checksum, which belongs to the old record; `None` if they have

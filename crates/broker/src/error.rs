@@ -565,6 +565,27 @@ pub(crate) fn topic_text(topic: &Topic) -> String {
     )
 }
 
+/// Why a delayed or popped message was not stored again.
+#[derive(Debug)]
+pub(crate) enum DeliveryError {
+    /// The message is tried again later.
+    Transient(String),
+    Permanent(String),
+}
+
+impl From<AppendError> for DeliveryError {
+    fn from(error: AppendError) -> Self {
+        let text = error.to_string();
+        if error.is_of_the_message() { Self::Permanent(text) } else { Self::Transient(text) }
+    }
+}
+
+impl From<RecordError> for DeliveryError {
+    fn from(error: RecordError) -> Self {
+        Self::Permanent(error.to_string())
+    }
+}
+
 /// Why the configuration did not change.
 #[derive(Debug, thiserror::Error)]
 pub enum SettingsError {

@@ -19,6 +19,7 @@ use super::metadata_log::MetadataLog;
 use super::scheduler::MetadataScheduler;
 use super::statistics::Statistics;
 use crate::clock::{BrokerClock, earlier, is_due};
+use crate::error::DeliveryError;
 use crate::escaped::EscapedMessages;
 use crate::expired_unread::{CountMergeMode, ExpiredUnreadTable, LossReportCutoff, UnreadCounts};
 use crate::group_queue::GroupQueue;
@@ -59,16 +60,6 @@ const RECOVERY_READS_MAX: usize = 8;
 /// entries.
 const REWRITE_THRESHOLD_ENTRIES: i64 = 100_000;
 const REWRITE_THRESHOLD_PER_PENDING: i64 = 4;
-
-/// Why a message was not stored again.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum ReviveError {
-    /// The message is tried again later.
-    #[error("{0}")]
-    Transient(String),
-    #[error("{0}")]
-    Permanent(String),
-}
 
 /// The group whose offsets say how far the revive topic is settled.
 pub(crate) fn revive_group() -> String {
@@ -543,7 +534,7 @@ impl PopReviver<'_> {
             for &offset in &due.offsets {
                 match self.revive(queue, &due, offset, now) {
                     Ok(()) => lock(revival).finish(due.revive_offset, offset),
-                    Err(ReviveError::Permanent(cause)) => {
+                    Err(DeliveryError::Permanent(cause)) => {
                         skua_coverage::warn!(
                             topic = &*due.topic,
                             group,
@@ -558,7 +549,7 @@ impl PopReviver<'_> {
                             self.store.offset_by_position(&due.topic, queue_id(due.queue), min);
                         expired += u64::from(kept.is_ok_and(|kept| offset < kept.0 as i64));
                     }
-                    Err(ReviveError::Transient(cause)) => {
+                    Err(DeliveryError::Transient(cause)) => {
                         skua_coverage::warn!(
                             topic = &*due.topic,
                             group,
@@ -589,9 +580,10 @@ impl PopReviver<'_> {
         &self,
         due: &DueMessages,
         offset: i64,
-    ) -> Result<Bytes, ReviveError> {
+    ) -> Result<Bytes, DeliveryError> {
         let source = u32::try_from(due.queue).map(QueueId);
-        let source = source.map_err(|_| ReviveError::Permanent(format!("queue {}", due.queue)))?;
+        let source =
+            source.map_err(|_| DeliveryError::Permanent(format!("queue {}", due.queue)))?;
         let limits = ReadLimits { max_messages: 1 };
         let mut read = self.store.read(&due.topic, source, offset, limits, &mut |_| true);
         if read.status == ReadStatus::OffsetTooSmall {
@@ -599,19 +591,19 @@ impl PopReviver<'_> {
             read = self.messages.read(queue, offset, limits, &mut |_| true, all).map_err(
                 |pending| {
                     pending.start();
-                    ReviveError::Transient("it is being fetched from the object store".to_owned())
+                    DeliveryError::Transient("it is being fetched from the object store".to_owned())
                 },
             )?;
         }
-        let gone = |why: &str| ReviveError::Permanent(why.to_owned());
+        let gone = |why: &str| DeliveryError::Permanent(why.to_owned());
         match read.status {
             ReadStatus::Found => {}
             ReadStatus::OffsetFoundNull => {
-                return Err(ReviveError::Transient("its queue cannot be read".to_owned()));
+                return Err(DeliveryError::Transient("its queue cannot be read".to_owned()));
             }
             other => return Err(gone(other.name())),
         }
-        let record = Record::parse(&read.body).map_err(|error| gone(&error.to_string()))?;
+        let record = Record::parse(&read.body)?;
         if record.queue_offset() != offset {
             return Err(gone("another message has its offset"));
         }
@@ -635,13 +627,12 @@ impl PopReviver<'_> {
         due: &DueMessages,
         offset: i64,
         now: Millis,
-    ) -> Result<(), ReviveError> {
+    ) -> Result<(), DeliveryError> {
         if self.escaped.has(|| due.key(offset)) {
             return Ok(());
         }
         let bytes = self.popped_record(due, offset)?;
-        let record =
-            Record::parse(&bytes).map_err(|error| ReviveError::Permanent(error.to_string()))?;
+        let record = Record::parse(&bytes)?;
         let retry_topic = self.ensure_retry_topic(&due.topic, &due.group, now)?;
         let properties = revived_properties(&record, due.pop_time, &due.group);
         let attempts = attempts_before(&due.topic, record.reconsume_times());
@@ -674,23 +665,16 @@ impl PopReviver<'_> {
             self.identity.store_host,
             now,
         ));
-        match self.store.append_batch(&records, now) {
-            Ok(receipts) => {
-                self.pop.note_unconfirmed(&receipts);
-                self.stats.count_revived(&due.topic, &due.group);
-                if !due.suspend {
-                    self.stats.count_retry(&due.topic, &due.group);
-                }
-                self.stats.count_pop_entry(&done, |stats| &stats.pop_entries_written);
-                let size = receipts.first().map_or(0, |receipt| receipt.size);
-                self.stats.count_stored(&retry_topic, QueueId(0), size, now);
-                Ok(())
-            }
-            Err(error) if error.is_of_the_message() => {
-                Err(ReviveError::Permanent(error.to_string()))
-            }
-            Err(error) => Err(ReviveError::Transient(error.to_string())),
+        let receipts = self.store.append_batch(&records, now)?;
+        self.pop.note_unconfirmed(&receipts);
+        self.stats.count_revived(&due.topic, &due.group);
+        if !due.suspend {
+            self.stats.count_retry(&due.topic, &due.group);
         }
+        self.stats.count_pop_entry(&done, |stats| &stats.pop_entries_written);
+        let size = receipts.first().map_or(0, |receipt| receipt.size);
+        self.stats.count_stored(&retry_topic, QueueId(0), size, now);
+        Ok(())
     }
 
     fn ensure_retry_topic(
@@ -698,7 +682,7 @@ impl PopReviver<'_> {
         topic: &str,
         group: &str,
         now: Millis,
-    ) -> Result<String, ReviveError> {
+    ) -> Result<String, DeliveryError> {
         let name = if topic.starts_with(RETRY_PREFIX) {
             topic.to_owned()
         } else if self.settings.load().broker.enable_retry_topic_v2 {
@@ -713,7 +697,7 @@ impl PopReviver<'_> {
         }
         self.metadata_log
             .ensure_own_topic(&name, now)
-            .map_err(|error| ReviveError::Transient(error.to_string()))?;
+            .map_err(|error| DeliveryError::Transient(error.to_string()))?;
         Ok(name)
     }
 
