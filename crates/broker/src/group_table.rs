@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
+use std::sync::atomic::{AtomicI32, Ordering};
 use std::sync::{Arc, Mutex};
 
 use skua_protocol::body::{DataVersion, SubscriptionGroupConfig, SubscriptionGroupTable};
@@ -38,8 +38,9 @@ pub(crate) struct GroupTable {
     /// Changes for the log of the broker's group. Lock the version first.
     journal: Mutex<DirtyKeys>,
     file: ConfigFile,
-    /// Light queues are enabled, so groups that are named like them need not be created.
-    light: AtomicBool,
+    /// Light queues are enabled, so groups that are named like them need not be created
+    /// (Java: `LmqSubscriptionGroupManager`).
+    light: bool,
     /// See [`withheld_permission`](Self::withheld_permission). Each send and each pull reads it.
     withheld_permission: AtomicI32,
 }
@@ -71,14 +72,14 @@ pub(crate) enum GroupError {
 
 impl GroupTable {
     /// A table with the system's groups.
-    pub(crate) fn new(file: ConfigFile, now: Millis) -> Self {
+    pub(crate) fn new(file: ConfigFile, light: bool, now: Millis) -> Self {
         let table = Self {
             groups: CopyOnWriteMap::default(),
             forbidden: CopyOnWriteMap::default(),
             version: Mutex::new(DataVersion::new(now)),
             journal: Mutex::default(),
             file,
-            light: AtomicBool::new(false),
+            light,
             withheld_permission: AtomicI32::new(0),
         };
         for group in names::SYSTEM_GROUPS {
@@ -114,13 +115,8 @@ impl GroupTable {
         self.withheld_permission.store(bits, Ordering::SeqCst);
     }
 
-    /// Enables light queues (Java: `LmqSubscriptionGroupManager`).
-    pub(crate) fn has_light_queues(&self) {
-        self.light.store(true, Ordering::Relaxed);
-    }
-
     pub(crate) fn is_light(&self, group: &str) -> bool {
-        self.light.load(Ordering::Relaxed) && is_lmq(group) && group.len() <= LMQ_GROUP_LEN_MAX
+        self.light && is_lmq(group) && group.len() <= LMQ_GROUP_LEN_MAX
     }
 
     pub(crate) fn get(&self, group: &str) -> Option<Arc<SubscriptionGroupConfig>> {
@@ -445,7 +441,7 @@ mod tests {
 
     fn open(files: &skua_store::ConfigFiles) -> GroupTable {
         let file = ConfigFile::new(files.clone(), "subscriptionGroup.json");
-        let table = GroupTable::new(file, Millis(0));
+        let table = GroupTable::new(file, false, Millis(0));
         table.load().expect("readable");
         table
     }

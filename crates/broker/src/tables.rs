@@ -31,7 +31,7 @@ use crate::queue_locks::QueueLocks;
 use crate::role::{PromotionError, Role, RoleState};
 use crate::static_topics::{self, StaticTopics};
 use crate::table_change::{MetadataRecord, ReplicatedTable};
-use crate::topic_table::{SystemTopicOptions, TopicTable};
+use crate::topic_table::TopicTable;
 use crate::users::UserTable;
 use log::{EntryName, MetadataLogState, MetadataSource};
 use pause::ConsumePause;
@@ -132,20 +132,8 @@ impl MetadataTables {
         now: Millis,
     ) -> Result<Self, LoadError> {
         let (broker, stored) = (&settings.broker, &settings.store);
-        let system = SystemTopicOptions {
-            cluster: &broker.broker_cluster_name,
-            broker_name: &broker.broker_name,
-            auto_create_topics: broker.auto_create_topic_enable,
-            default_queues: broker.default_topic_queue_nums,
-            cluster_topic: broker.cluster_topic_enable,
-            broker_topic: broker.broker_topic_enable,
-            trace_topic,
-            revive_queues: broker.revive_queue_num,
-            timer_wheel: stored.timer_wheel_enable,
-            light_queues: stored.enable_lmq,
-        };
-        let topics = TopicTable::new(file(TOPICS_FILE), &system, now);
-        let groups = GroupTable::new(file(GROUPS_FILE), now);
+        let topics = TopicTable::new(file(TOPICS_FILE), settings, trace_topic, now);
+        let groups = GroupTable::new(file(GROUPS_FILE), stored.enable_lmq, now);
 
         let step = u64::try_from(broker.consumer_offset_update_version_step).unwrap_or(1);
         let offsets = ConsumerOffsets::new(step, now);
@@ -153,7 +141,6 @@ impl MetadataTables {
         let light_offsets_file = stored.enable_lmq.then(|| file(consumer_offsets::LMQ_OFFSET_FILE));
         if stored.enable_lmq {
             offsets.has_light_queues();
-            groups.has_light_queues();
         }
         let saved = file(METADATA_CHECKPOINT_FILE)
             .load(json::from_trusted::<MetadataCheckpoint>)?

@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use prefetch_index::prefetch_index;
+use skua_config::Settings;
 use skua_protocol::blocking::block_in_place;
 use skua_protocol::body::{
     DataVersion, PERM_INHERIT, PERM_READ, PERM_WRITE, TopicConfig, TopicConfigSerializeWrapper,
@@ -28,8 +29,6 @@ use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::stats::TopicStats;
 use crate::table_change::{CONFIGS_PER_RECORD_MAX, DirtyKeys, MetadataRecord, ReplicatedTable};
 use attributes::{AttributeError, Attributes};
-
-pub(crate) use system::SystemTopicOptions;
 
 /// Light queues exist without being created, so this is the only check of their names.
 fn can_be_light_queue(topic: &str) -> bool {
@@ -100,6 +99,7 @@ pub(crate) struct TopicTable {
     light: Option<Arc<TopicStats>>,
 }
 
+#[derive(Default)]
 struct TopicChangeState {
     version: DataVersion,
     /// Number of changes since the start.
@@ -128,27 +128,29 @@ pub(crate) struct AutoCreateTopic<'a> {
 
 impl TopicTable {
     /// A table with the system's topics.
-    pub(crate) fn new(file: ConfigFile, system: &SystemTopicOptions<'_>, now: Millis) -> Self {
+    pub(crate) fn new(
+        file: ConfigFile,
+        settings: &Settings,
+        trace_topic: Option<&str>,
+        now: Millis,
+    ) -> Self {
+        let system = system::system_topics(settings, trace_topic);
         let table = Self {
             topics: CopyOnWriteMap::default(),
             changed_kinds: Mutex::default(),
             visiting_kinds: Mutex::default(),
             changes: Mutex::new(TopicChangeState {
                 version: DataVersion::new(now),
-                count: 0,
-                unregistered: BTreeSet::new(),
-                are_all_unregistered: false,
-                journal: DirtyKeys::default(),
-                unlogged: Vec::new(),
+                ..TopicChangeState::default()
             }),
             has_changes: AtomicBool::new(false),
             known: AtomicU64::new(0),
             file,
             must_save: AtomicBool::new(false),
-            system: system.topics().into_iter().map(|config| config.topic_name).collect(),
-            light: system.light_queues.then(Arc::default),
+            system: system.iter().map(|config| config.topic_name.clone()).collect(),
+            light: settings.store.enable_lmq.then(Arc::default),
         };
-        for config in system.topics() {
+        for config in system {
             table.put(config);
         }
         table

@@ -1,26 +1,12 @@
 use super::*;
 use crate::files::tests::memory_files;
+use crate::test_broker::TestBroker;
 
 const NOW: Millis = Millis(1_000);
 
-fn system() -> SystemTopicOptions<'static> {
-    SystemTopicOptions {
-        cluster: "DefaultCluster",
-        broker_name: "broker-a",
-        auto_create_topics: true,
-        default_queues: 8,
-        cluster_topic: true,
-        broker_topic: true,
-        trace_topic: None,
-        revive_queues: 8,
-        light_queues: false,
-        timer_wheel: true,
-    }
-}
-
 fn open(files: &skua_store::ConfigFiles) -> TopicTable {
     let file = ConfigFile::new(files.clone(), "topics.json");
-    let table = TopicTable::new(file, &system(), NOW);
+    let table = TopicTable::new(file, &TestBroker::new().broker.settings(), None, NOW);
     table.load().expect("readable");
     table
 }
