@@ -336,39 +336,19 @@ impl TopicTable {
         config: TopicConfig,
         now: Millis,
     ) -> Result<(Arc<Topic>, bool), SaveError> {
-        let (topic, changed) = self.ensure_unsaved(config, now);
-        if changed {
-            self.changed()?;
-        }
-        Ok((topic, changed))
-    }
-
-    fn ensure_unsaved(&self, config: TopicConfig, now: Millis) -> (Arc<Topic>, bool) {
         let mut changes = lock(&self.changes);
-        match self.get(&config.topic_name) {
+        let config = match self.get(&config.topic_name) {
             Some(there) if there.config.order == config.order => {
                 self.note_use(&there);
-                (there, false)
+                return Ok((there, false));
             }
-            Some(there) => {
-                let config = TopicConfig { order: config.order, ..there.config.clone() };
-                (self.change(&mut changes, config, now), true)
-            }
-            None => (self.change(&mut changes, config, now), true),
-        }
-    }
-
-    /// Like [`ensure`](Self::ensure) for several topics, with one write.
-    pub(crate) fn ensure_all(
-        &self,
-        configs: impl Iterator<Item = TopicConfig>,
-        now: Millis,
-    ) -> Result<(), SaveError> {
-        let mut changed = false;
-        for config in configs {
-            changed |= self.ensure_unsaved(config, now).1;
-        }
-        if changed { self.changed() } else { Ok(()) }
+            Some(there) => TopicConfig { order: config.order, ..there.config.clone() },
+            None => config,
+        };
+        let topic = self.change(&mut changes, config, now);
+        drop(changes);
+        self.changed()?;
+        Ok((topic, true))
     }
 
     /// Sets configurations. Their attributes are changes with signs. If one is wrong, none is set.
@@ -413,48 +393,42 @@ impl TopicTable {
         self.changed()
     }
 
-    /// Deletes a topic. Returns false if it does not exist.
-    pub(crate) fn remove(&self, topic: &str, now: Millis) -> Result<bool, SaveError> {
+    /// Deletes a topic, if it exists.
+    pub(crate) fn remove(&self, topic: &str, now: Millis) -> Result<(), SaveError> {
         {
             let mut changes = lock(&self.changes);
             // The group may not know yet that the topic does not exist.
             self.note(&mut changes, topic);
             if !self.drop_topic(topic) {
-                return Ok(false);
+                return Ok(());
             }
             changes.unregistered.remove(topic);
             changes.version.bump(now);
         }
-        self.changed()?;
-        Ok(true)
+        self.changed()
     }
 
-    /// Marks the topics as ordered that the name server's configuration names. Returns true if one
-    /// was not.
+    /// Marks the topics as ordered that the name server's configuration names.
     pub(crate) fn mark_ordered<'a>(
         &self,
         topics: impl Iterator<Item = &'a str>,
         now: Millis,
-    ) -> Result<bool, SaveError> {
-        let changed = {
-            let mut changes = lock(&self.changes);
-            let mut changed = false;
-            for topic in topics.filter_map(|topic| self.get(topic)) {
-                if !topic.config.order {
-                    self.put(TopicConfig { order: true, ..topic.config.clone() });
-                    self.note(&mut changes, &topic.config.topic_name);
-                    changed = true;
-                }
+    ) -> Result<(), SaveError> {
+        let mut changes = lock(&self.changes);
+        let mut changed = false;
+        for topic in topics.filter_map(|topic| self.get(topic)) {
+            if !topic.config.order {
+                self.put(TopicConfig { order: true, ..topic.config.clone() });
+                self.note(&mut changes, &topic.config.topic_name);
+                changed = true;
             }
-            if changed {
-                changes.version.bump(now);
-            }
-            changed
-        };
-        if changed {
-            self.changed()?;
         }
-        Ok(changed)
+        if !changed {
+            return Ok(());
+        }
+        changes.version.bump(now);
+        drop(changes);
+        self.changed()
     }
 
     /// Makes this table equal to the master's. Returns false if it was.

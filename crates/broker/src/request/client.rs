@@ -142,7 +142,10 @@ impl ClientHeartbeat {
             let config = broker.tables.groups.get(&consumer.group_name)?;
             retry_topic_wanted(broker, consumer, &config, self.is_short())
         });
-        Ok(broker.tables.topics.ensure_all(wanted, now)?)
+        for config in wanted {
+            broker.tables.topics.ensure(config, now)?;
+        }
+        Ok(())
     }
 
     fn register(&self, broker: &Broker, now: Millis) -> Command {
