@@ -180,15 +180,13 @@ impl GroupTable {
         if missing.is_empty() {
             return Ok(());
         }
-        {
-            let mut version = lock(&self.version);
-            for group in missing {
-                let make = || SubscriptionGroupConfig::new(group);
-                if self.groups.get_or_insert_with(group, make).1 {
-                    tracing::info!(group, "subscription group created by its first use");
-                    version.bump(now);
-                    self.note(group);
-                }
+        let mut version = lock(&self.version);
+        for group in missing {
+            let make = || SubscriptionGroupConfig::new(group);
+            if self.groups.get_or_insert_with(group, make).1 {
+                tracing::info!(group, "subscription group created by its first use");
+                version.bump(now);
+                self.note(group);
             }
         }
         self.file.note_change();
@@ -212,33 +210,29 @@ impl GroupTable {
                 return Err(GroupError::TooLong(len));
             }
         }
-        {
-            let mut version = lock(&self.version);
-            for config in configs.into_iter().filter(|config| !self.is_light(&config.group_name)) {
-                tracing::info!(group = %config.group_name, config = %String::from_utf8_lossy(&skua_protocol::json::to_vec(&config)), "subscription group changed");
-                let name = config.group_name.clone();
-                self.groups.insert(&name, Arc::new(config));
-                version.bump(now);
-                self.note(&name);
-            }
-            self.read_drain_markers();
+        let mut version = lock(&self.version);
+        for config in configs.into_iter().filter(|config| !self.is_light(&config.group_name)) {
+            tracing::info!(group = %config.group_name, config = %String::from_utf8_lossy(&skua_protocol::json::to_vec(&config)), "subscription group changed");
+            let name = config.group_name.clone();
+            self.groups.insert(&name, Arc::new(config));
+            version.bump(now);
+            self.note(&name);
         }
+        self.read_drain_markers();
         self.file.note_change();
         Ok(())
     }
 
     pub(crate) fn remove(&self, group: &str, now: Millis) {
-        {
-            let mut version = lock(&self.version);
-            self.forbidden.remove(group);
-            // The other members may not know yet that the group does not exist.
-            self.note(group);
-            if self.groups.remove(group).is_none() {
-                return;
-            }
-            version.bump(now);
-            self.read_drain_markers();
+        let mut version = lock(&self.version);
+        self.forbidden.remove(group);
+        // The other members may not know yet that the group does not exist.
+        self.note(group);
+        if self.groups.remove(group).is_none() {
+            return;
         }
+        version.bump(now);
+        self.read_drain_markers();
         self.file.note_change();
     }
 
@@ -268,23 +262,20 @@ impl GroupTable {
 
     /// Allows or forbids a group to read a topic.
     pub(crate) fn set_readable(&self, group: &str, topic: &str, readable: bool, now: Millis) {
-        {
-            let mut version = lock(&self.version);
-            let mut topics =
-                self.forbidden.get(group).map(Arc::unwrap_or_clone).unwrap_or_default();
-            if readable {
-                topics.remove(topic);
-            } else {
-                topics.insert(topic.to_owned(), FORBID_READ_BIT);
-            }
-            if topics.is_empty() {
-                self.forbidden.remove(group);
-            } else {
-                self.forbidden.insert(group, Arc::new(topics));
-            }
-            version.bump(now);
-            self.note(group);
+        let mut version = lock(&self.version);
+        let mut topics = self.forbidden.get(group).map(Arc::unwrap_or_clone).unwrap_or_default();
+        if readable {
+            topics.remove(topic);
+        } else {
+            topics.insert(topic.to_owned(), FORBID_READ_BIT);
         }
+        if topics.is_empty() {
+            self.forbidden.remove(group);
+        } else {
+            self.forbidden.insert(group, Arc::new(topics));
+        }
+        version.bump(now);
+        self.note(group);
         self.file.note_change();
     }
 
@@ -292,38 +283,26 @@ impl GroupTable {
         lock(&self.journal).note(group);
     }
 
-    fn is(&self, table: &SubscriptionGroupTable) -> bool {
-        let groups = &table.subscription_group_table;
-        let has = |(name, config): (&String, &SubscriptionGroupConfig)| {
-            self.groups.get(name).is_some_and(|there| {
-                SubscriptionGroupConfig { group_name: name.clone(), ..config.clone() } == *there
-            })
-        };
-        groups.len() == self.groups.len()
-            && groups.iter().all(has)
-            && self.forbidden_to(&self.forbidden.names()) == table.forbidden_table
-    }
-
     /// Makes this table equal to the master's.
-    pub(crate) fn copy_from_master(&self, table: SubscriptionGroupTable) {
-        {
-            let mut version = lock(&self.version);
-            if *version == table.data_version && self.is(&table) {
-                return;
-            }
-            for (name, _) in self.groups.entries() {
-                if !table.subscription_group_table.contains_key(&*name) {
-                    self.groups.remove(&name);
-                }
-            }
-            for (name, config) in table.subscription_group_table {
-                let config = SubscriptionGroupConfig { group_name: name.clone(), ..config };
-                self.groups.insert(&name, Arc::new(config));
-            }
-            *version = table.data_version;
-            self.replace_forbidden(table.forbidden_table);
-            self.read_drain_markers();
+    pub(crate) fn copy_from_master(&self, mut table: SubscriptionGroupTable) {
+        for (name, config) in &mut table.subscription_group_table {
+            config.group_name.clone_from(name);
         }
+        let mut version = lock(&self.version);
+        if self.page(*version, None) == table {
+            return;
+        }
+        for (name, _) in self.groups.entries() {
+            if !table.subscription_group_table.contains_key(&*name) {
+                self.groups.remove(&name);
+            }
+        }
+        for (name, config) in table.subscription_group_table {
+            self.groups.insert(&name, Arc::new(config));
+        }
+        *version = table.data_version;
+        self.replace_forbidden(table.forbidden_table);
+        self.read_drain_markers();
         self.file.note_change();
     }
 
@@ -400,33 +379,31 @@ impl ReplicatedTable for GroupTable {
 
     fn apply_logged(&self, change: &mut MetadataRecord) {
         let Some(logged) = change.groups.take() else { return };
-        {
-            let mut version = lock(&self.version);
-            lock(&self.journal).replaced_by(&logged);
-            for name in logged.unknown(|| self.groups.names()) {
-                self.groups.remove(&name);
-            }
-            let forbidden = std::mem::take(&mut change.forbidden);
-            if logged.is_whole {
-                self.replace_forbidden(forbidden);
-            } else {
-                for group in logged.entries.keys().filter(|group| !forbidden.contains_key(*group)) {
-                    self.forbidden.remove(group);
-                }
-                self.add_forbidden(forbidden);
-            }
-            for (name, config) in logged.entries {
-                let config =
-                    config.map(|it| SubscriptionGroupConfig { group_name: name.clone(), ..it });
-                match config {
-                    Some(config) if self.groups.get(&name).as_deref() == Some(&config) => {}
-                    Some(config) => drop(self.groups.insert(&name, Arc::new(config))),
-                    None => drop(self.groups.remove(&name)),
-                }
-            }
-            *version = logged.version;
-            self.read_drain_markers();
+        let mut version = lock(&self.version);
+        lock(&self.journal).replaced_by(&logged);
+        for name in logged.unknown(|| self.groups.names()) {
+            self.groups.remove(&name);
         }
+        let forbidden = std::mem::take(&mut change.forbidden);
+        if logged.is_whole {
+            self.replace_forbidden(forbidden);
+        } else {
+            for group in logged.entries.keys().filter(|group| !forbidden.contains_key(*group)) {
+                self.forbidden.remove(group);
+            }
+            self.add_forbidden(forbidden);
+        }
+        for (name, config) in logged.entries {
+            let config =
+                config.map(|it| SubscriptionGroupConfig { group_name: name.clone(), ..it });
+            match config {
+                Some(config) if self.groups.get(&name).as_deref() == Some(&config) => {}
+                Some(config) => drop(self.groups.insert(&name, Arc::new(config))),
+                None => drop(self.groups.remove(&name)),
+            }
+        }
+        *version = logged.version;
+        self.read_drain_markers();
         self.file.note_change();
     }
 }
