@@ -73,8 +73,6 @@ use queues::RoundRobin;
 use slave::SlaveState;
 use transactions::Transactions;
 
-#[cfg(test)]
-pub(crate) use lite_topics::LiteDeleter;
 pub use options::BrokerOptions;
 pub(crate) use options::OpenError;
 

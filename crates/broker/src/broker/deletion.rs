@@ -21,7 +21,7 @@ use skua_protocol::{Millis, PhysicalOffset, QueueId, json};
 use skua_store::{AppendReceipt, ReadLimits, Store};
 use tokio::sync::oneshot::{self, Receiver, Sender};
 
-use super::lite_topics::{LiteDeleter, LiteTopics};
+use super::lite_topics::LiteTopics;
 use super::metadata_log::MetadataLog;
 use super::queues::TopicQueues;
 use super::revive::PopReviver;
@@ -437,16 +437,5 @@ impl ResourceDeleter<'_> {
         self.pop.wait_for_running_pops();
         self.lite_topics.forget(queue, now);
         Ok(())
-    }
-}
-
-impl LiteDeleter for ResourceDeleter<'_> {
-    fn stays(&self, queue: &str) -> bool {
-        self.deletions.check_topic_stays(queue).is_ok()
-    }
-
-    fn delete_expired(&self, queues: &[(String, u64)], now: Millis) -> Result<(), RequestError> {
-        let expired = queues.iter().cloned().collect();
-        self.delete(DeletionBatch { expired, ..DeletionBatch::default() }, now).map(drop)
     }
 }

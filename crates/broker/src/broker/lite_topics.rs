@@ -8,10 +8,10 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, QueueId};
 use skua_store::Store;
 
+use super::deletion::{DeletionBatch, ResourceDeleter};
 use super::messages::MessageReader;
 use super::scheduler::MetadataScheduler;
 use crate::clock::{BrokerClock, earlier, is_due};
-use crate::error::RequestError;
 use crate::group_queue::GroupQueue;
 use crate::lite::clients::{
     BrokerView, ChangeContext, GroupAttributes, LiteClients, LiteEffect, LiteOptions,
@@ -35,14 +35,6 @@ use crate::topic_table::attributes::{
 const QUEUE_ID: QueueId = QueueId(0);
 /// Maximum number of expired lite topics in one record of the log.
 const EXPIRED_TOPICS_PER_RECORD_MAX: usize = 200;
-
-/// Deletes the lite topics that have expired.
-pub(crate) trait LiteDeleter {
-    /// False if the queue is being deleted already.
-    fn stays(&self, queue: &str) -> bool;
-    /// Deletes each queue, unless it has grown beyond the given end.
-    fn delete_expired(&self, queues: &[(String, u64)], now: Millis) -> Result<(), RequestError>;
-}
 
 /// Gives the messages of lite topics to their subscribers, and finds expired lite topics.
 pub(crate) struct LiteTopics<'a> {
@@ -227,7 +219,7 @@ impl LiteTopics<'_> {
     /// Deletes expired lite topics (Java: `LiteLifecycleManager`).
     pub(super) fn expire_due(
         &self,
-        deleter: &impl LiteDeleter,
+        deleter: &ResourceDeleter<'_>,
         since: AcceptingSince,
         now: Millis,
     ) -> Option<Millis> {
@@ -255,13 +247,17 @@ impl LiteTopics<'_> {
             for queue in self.queues_of(&parent.config.topic_name) {
                 let last = self.max_offset(&queue) - 1;
                 let silent = |at: Millis| now.since(at) > ttl_ms.max(minutes * 60_000);
-                if self.lite_store_time(&queue, last).is_some_and(silent) && deleter.stays(&queue) {
+                if self.lite_store_time(&queue, last).is_some_and(silent)
+                    && deleter.deletions.check_topic_stays(&queue).is_ok()
+                {
                     expired.push((queue, last as u64 + 1));
                 }
             }
         }
         for some in expired.chunks(EXPIRED_TOPICS_PER_RECORD_MAX) {
-            if let Err(error) = deleter.delete_expired(some, now) {
+            let expired = some.iter().cloned().collect();
+            let batch = DeletionBatch { expired, ..DeletionBatch::default() };
+            if let Err(error) = deleter.delete(batch, now) {
                 skua_coverage::warn!(%error, "expired lite topics are not deleted");
             }
         }

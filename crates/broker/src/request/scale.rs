@@ -280,9 +280,10 @@ fn lite_topics() {
         it.ask(nth, Code::LiteSubscriptionCtl, "", body);
     };
     let expire: Operation = |it, nth| {
-        use crate::broker::LiteDeleter;
+        use crate::broker::deletion::DeletionBatch;
         let queue = crate::lite::queue_name("P", &format!("l{nth}")).expect("a valid name");
-        it.test.broker.deleter().delete_expired(&[(queue, 2)], it.test.now).expect("deleted");
+        let batch = DeletionBatch { expired: [(queue, 2)].into(), ..DeletionBatch::default() };
+        it.test.broker.deleter().delete(batch, it.test.now).expect("deleted");
     };
     check(&[send, subscribe], &[("send", send), ("subscribe", subscribe), ("expire", expire)]);
 }
