@@ -27,11 +27,6 @@ use crate::master_client::{MasterClient, MasterSyncError, with};
 const PAGE_SIZE: i32 = 2000;
 const TOTAL_GROUPS_FIELD: &str = "totalGroupNum";
 
-/// Asks a master for its tables, as a slave of RocketMQ does (Java: `SlaveSynchronize`).
-pub struct JavaMetadataSync {
-    master: MasterClient,
-}
-
 /// Copied tables that depend on messages.
 pub struct SyncedOffsets {
     broker: Arc<Broker>,
@@ -43,15 +38,12 @@ pub struct SyncedOffsets {
     timer: Option<(Bytes, Bytes)>,
 }
 
-impl JavaMetadataSync {
-    pub fn new(master: MasterClient) -> Self {
-        Self { master }
-    }
-
+/// Asks a master for its tables, as a slave of RocketMQ does (Java: `SlaveSynchronize`).
+impl MasterClient {
     /// Returns the end of the master's log. Fails if the log here is longer, because a Java master does
     /// not compare the logs.
     pub async fn check_log(&self) -> Result<PhysicalOffset, MasterSyncError> {
-        let own = self.master.broker.store.dispatched().0;
+        let own = self.broker.store.dispatched().0;
         let end = self.end_of_log().await?;
         if own > end {
             Err(MasterSyncError::LogIsShorter { end, own })
@@ -70,8 +62,8 @@ impl JavaMetadataSync {
     }
 
     /// Copies the tables that do not depend on messages, and returns the others.
-    pub async fn copy(&self) -> Result<SyncedOffsets, MasterSyncError> {
-        let broker = &self.master.broker;
+    pub async fn copy_tables(&self) -> Result<SyncedOffsets, MasterSyncError> {
+        let broker = &self.broker;
         let known_until = broker.store.dispatched().0;
         if broker.tables.topics.copy_from_master(self.topics().await?).map_err(with("topics"))? {
             broker.queues().tell_store_topic_kinds();
@@ -101,7 +93,7 @@ impl JavaMetadataSync {
 
     async fn end_of_log(&self) -> Result<u64, MasterSyncError> {
         let of_log = "the end of the master's log";
-        if self.master.broker.runtime.epochs().is_some() {
+        if self.broker.runtime.epochs().is_some() {
             // The master has epochs, too. They cost Java much less than its runtime information.
             let body = self.body(RequestCode::GetBrokerEpochCache).await?;
             let epochs: EpochCache = json::from_trusted(&body).map_err(with(of_log))?;
@@ -131,54 +123,40 @@ impl JavaMetadataSync {
 
     /// The body of an answer to a request without fields.
     async fn body(&self, code: RequestCode) -> Result<Bytes, MasterSyncError> {
-        self.master
-            .call(Command::raw_request(code, ExtFields::new()))
-            .await
-            .map(|answer| answer.body)
+        self.call(Command::raw_request(code, ExtFields::new())).await.map(|answer| answer.body)
     }
 
     async fn topics(&self) -> Result<TopicConfigSerializeWrapper, MasterSyncError> {
-        let mut table: Option<TopicConfigSerializeWrapper> = None;
+        let (mut table, mut version) = (TopicConfigSerializeWrapper::default(), ByteString::new());
         loop {
-            let (have, version) = match &table {
-                Some(table) => (table.topic_config_table.len(), version_text(&table.data_version)),
-                None => (0, ByteString::new()),
-            };
             let header = GetAllTopicConfig {
-                topic_seq: i32::try_from(have).ok(),
+                topic_seq: i32::try_from(table.topic_config_table.len()).ok(),
                 max_topic_num: Some(PAGE_SIZE),
                 data_version: Some(version),
             };
-            let answer = self.master.call(Command::request(&header)).await?;
+            let answer = self.call(Command::request(&header)).await?;
             let page = json::from_trusted::<TopicConfigSerializeWrapper>(&answer.body);
             let page = page.map_err(with("topics"))?;
             let given = page.topic_config_table.len();
-            let table = match &mut table {
-                Some(table) if table.data_version == page.data_version => {
-                    table.topic_config_table.extend(page.topic_config_table);
-                    table
-                }
+            if table.data_version == page.data_version {
+                table.topic_config_table.extend(page.topic_config_table);
+            } else {
                 // This is the first page, or the table has changed since the last page.
-                table => table.insert(page),
-            };
+                table = page;
+            }
             let total = total(&answer, "totalTopicNum");
             if given == 0 || total.is_none_or(|total| table.topic_config_table.len() >= total) {
-                return Ok(std::mem::take(table));
+                return Ok(table);
             }
+            version = version_text(&table.data_version);
         }
     }
 
     async fn groups(&self) -> Result<SubscriptionGroupTable, MasterSyncError> {
-        let mut table: Option<SubscriptionGroupTable> = None;
+        let (mut table, mut version) = (SubscriptionGroupTable::default(), ByteString::new());
         loop {
-            let (have, version) = match &table {
-                Some(table) => {
-                    (table.subscription_group_table.len(), version_text(&table.data_version))
-                }
-                None => (0, ByteString::new()),
-            };
             let header = GetAllSubscriptionGroupConfig {
-                group_seq: i32::try_from(have).ok(),
+                group_seq: i32::try_from(table.subscription_group_table.len()).ok(),
                 max_group_num: Some(PAGE_SIZE),
                 data_version: Some(version),
             };
@@ -186,23 +164,22 @@ impl JavaMetadataSync {
             // Java: with access control, a master looks for this field of the answer in the request. It
             // logs an error each time if the field is missing.
             request.fields.push(TOTAL_GROUPS_FIELD, "0");
-            let answer = self.master.call(request).await?;
+            let answer = self.call(request).await?;
             let page = json::from_trusted::<SubscriptionGroupTable>(&answer.body);
             let page = page.map_err(with("subscription groups"))?;
             let given = page.subscription_group_table.len();
-            let table = match &mut table {
-                Some(table) if table.data_version == page.data_version => {
-                    table.subscription_group_table.extend(page.subscription_group_table);
-                    table.forbidden_table.extend(page.forbidden_table);
-                    table
-                }
-                table => table.insert(page),
-            };
+            if table.data_version == page.data_version {
+                table.subscription_group_table.extend(page.subscription_group_table);
+                table.forbidden_table.extend(page.forbidden_table);
+            } else {
+                table = page;
+            }
             let total = total(&answer, TOTAL_GROUPS_FIELD);
             if given == 0 || total.is_none_or(|total| table.subscription_group_table.len() >= total)
             {
-                return Ok(std::mem::take(table));
+                return Ok(table);
             }
+            version = version_text(&table.data_version);
         }
     }
 }

@@ -82,7 +82,7 @@ pub use consumer_offsets::LocalCommit;
 pub use deleted_topics::RecentDeletions;
 pub use error::SettingsError;
 pub use held::HoldReason;
-pub use java_metadata_sync::{JavaMetadataSync, SyncedOffsets};
+pub use java_metadata_sync::SyncedOffsets;
 pub use master_client::{MasterClient, MasterSyncError};
 pub use registration::Registration;
 pub use replica_deletions::ReplicaReads;

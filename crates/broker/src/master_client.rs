@@ -65,11 +65,6 @@ impl MasterClient {
         broker.metadata_log().follow_to_end()
     }
 
-    /// Whether the tables have the first record of the master of `epoch`, or of a later one.
-    pub fn has_tables_of(broker: &Broker, epoch: u64) -> bool {
-        u64::try_from(broker.tables.topics.version().state_version).is_ok_and(|own| own >= epoch)
-    }
-
     /// Sends offsets to the master that were committed here and are larger than its own.
     pub async fn send_commits(&self) -> Result<(), MasterSyncError> {
         // Before the list, because later records may delete or reset these offsets.

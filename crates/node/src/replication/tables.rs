@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use skua_broker::{JavaMetadataSync, Leadership, MasterAddresses, MasterClient, TakeoverPhase};
+use skua_broker::{Leadership, MasterAddresses, MasterClient, TakeoverPhase};
 use skua_protocol::PhysicalOffset;
 use tokio::sync::watch;
 
@@ -95,13 +95,12 @@ impl MetadataSync<'_> {
 
     async fn copy_tables(&mut self, master: &MasterClient) -> anyhow::Result<()> {
         let ReplicationState { runtime, broker, .. } = self.shared;
-        let tables = JavaMetadataSync::new(master.clone());
-        let (broker, end) = (broker.clone(), tables.check_log().await?);
+        let (broker, end) = (broker.clone(), master.check_log().await?);
         if !self.has_overruled {
-            runtime.spawn_blocking(move |_| JavaMetadataSync::overrule_log(&broker, end)).await??;
+            runtime.spawn_blocking(move |_| MasterClient::overrule_log(&broker, end)).await??;
             self.has_overruled = true;
         }
-        let progress = tables.copy().await?;
+        let progress = master.copy_tables().await?;
         if self.reaches(progress.log_end).await {
             runtime.spawn_blocking(move |runtime| progress.apply(runtime.now())).await??;
         }

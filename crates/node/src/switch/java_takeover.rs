@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use skua_broker::{JavaMetadataSync, MasterClient, Role, TakeoverPhase};
+use skua_broker::{MasterClient, Role, TakeoverPhase};
 use skua_config::{BrokerRole, Properties};
 use skua_protocol::body::{ClusterInfo, KvTable};
 use skua_protocol::names::MASTER_ID;
@@ -120,8 +120,8 @@ impl JavaTakeover<'_> {
         }
     }
 
-    fn tables(&self) -> JavaMetadataSync {
-        JavaMetadataSync::new(MasterClient::new(self.switch.role.broker.clone(), &self.master))
+    fn tables(&self) -> MasterClient {
+        MasterClient::new(self.switch.role.broker.clone(), &self.master)
     }
 
     fn check_roles(&self) -> Result<(), String> {
@@ -284,7 +284,7 @@ impl JavaTakeover<'_> {
     /// Waits for the forwarded requests, and copies the tables and the log as they are then.
     async fn copy_tables(&self, has_buffer: bool) -> Result<(), String> {
         self.switch.role.wait_until(FINAL_SYNC_TIMEOUT, || self.switch.role.broker.is_idle()).await;
-        let progress = self.tables().copy().await.map_err(|error| error.to_string())?;
+        let progress = self.tables().copy_tables().await.map_err(|error| error.to_string())?;
         let mut end = progress.log_end.0;
         if has_buffer {
             end = self.repeat(FINAL_SYNC_TIMEOUT, RETRY_DELAY, || self.final_end()).await?;

@@ -263,7 +263,7 @@ fn a_topic_stays_if_a_java_master_has_kept_it_in_its_table() {
     drop(a.start(&a.peer, delete()));
     agree(&a.store);
     step_down(&a);
-    crate::JavaMetadataSync::overrule_log(&a.broker, a.store.appended()).expect("the disk works");
+    crate::MasterClient::overrule_log(&a.broker, a.store.appended()).expect("the disk works");
     a.broker.tables.topics.begin_state(2, true, a.now).expect("the disk works");
     elect(&a, 3);
     a.run_after(1);

@@ -123,7 +123,7 @@ async fn as_follower(runtime: Runtime, role: Arc<RoleChanger>, member: RaftHandl
         }
         if role.last_run.verdict() != Verdict::Complete {
             // The leader's first record begins the pause, if one is needed.
-            if status.whole && MasterClient::has_tables_of(broker, status.term) {
+            if status.whole && broker.logged_epoch() >= status.term as i64 {
                 role.note_caught_up().await;
                 member.mark_log_complete();
             }
