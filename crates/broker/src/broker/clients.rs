@@ -40,17 +40,6 @@ impl SubscriptionLookup<'_> {
         self.pulled_subscriptions.find(group, topic, expire_after_ms, now)
     }
 
-    /// Notes the subscription in a pull or pop: the type of the expression, and the expression.
-    #[inline]
-    pub(crate) fn note_subscription(
-        &self,
-        group_and_topic: (&str, &str),
-        wants: (&str, &str),
-        now: Millis,
-    ) {
-        self.pulled_subscriptions.note(group_and_topic, wants, now);
-    }
-
     /// Tells the consumers of changed groups, now or after the pause that follows their last notice.
     pub(crate) fn send_notices(&self, now: Millis) {
         if let Some(at) = self.consumers.send_notices(self.clock.monotonic(now)) {

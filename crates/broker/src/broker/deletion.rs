@@ -26,7 +26,6 @@ use super::metadata_log::MetadataLog;
 use super::queues::TopicQueues;
 use super::revive::PopReviver;
 use super::scheduler::MetadataScheduler;
-use super::statistics::Statistics;
 use crate::clock::is_due;
 use crate::error::RequestError;
 use crate::expired_unread::ExpiredUnreadTable;
@@ -40,7 +39,7 @@ use crate::pop::receipt::{retry_topic_v1, retry_topic_v2};
 use crate::replica_set::ReplicaSetOptions;
 use crate::role::RoleState;
 use crate::settings::LiveSettings;
-use crate::static_topics::StaticTopics;
+use crate::stats::BrokerCounters;
 use crate::tables::MetadataTables;
 
 /// The queue of [`METADATA_TOPIC`] that has the records.
@@ -113,7 +112,7 @@ pub(crate) struct ResourceDeleter<'a> {
     pub(super) deletions: &'a PendingDeletions,
     pub(super) store: &'a Store,
     pub(super) tables: &'a MetadataTables,
-    pub(super) static_topics: &'a StaticTopics,
+    pub(super) counters: &'a BrokerCounters,
     pub(super) filters: &'a FilterRegistry,
     pub(super) limits: &'a RateLimits,
     pub(super) expired_unread: &'a ExpiredUnreadTable,
@@ -127,7 +126,6 @@ pub(crate) struct ResourceDeleter<'a> {
     pub(super) pops: PopReviver<'a>,
     pub(super) queues: TopicQueues<'a>,
     pub(super) scheduler: MetadataScheduler<'a>,
-    pub(super) stats: Statistics<'a>,
 }
 
 impl ResourceDeleter<'_> {
@@ -388,7 +386,7 @@ impl ResourceDeleter<'_> {
             if *with_offsets {
                 self.tables.offsets.remove_group(group);
             }
-            self.stats.forget_group_counts(group);
+            self.counters.forget_group(group);
             self.limits.forget_group(group);
             self.expired_unread.forget_group(group);
         }
@@ -408,7 +406,7 @@ impl ResourceDeleter<'_> {
         self.pop.wait_for_running_pops();
         self.pops.forget_pops_of(topic, now)?;
         self.queues.tell_store_topic_kinds();
-        self.static_topics.remove(topic, now);
+        self.tables.static_topics.remove(topic, now);
         self.limits.forget_topic(topic);
         self.expired_unread.forget_topic(topic, self.tables.offsets.groups_of(topic));
         self.tables.offsets.remove_topic(topic);

@@ -140,7 +140,7 @@ pub struct MessagesOut {
 }
 
 /// How far a group is behind in a topic.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConsumerLag {
     pub group: SmolStr,
     pub topic: SmolStr,
@@ -365,17 +365,7 @@ fn lag(
         return None;
     }
     let is_retry = topic.starts_with(RETRY_PREFIX);
-    let mut lag = ConsumerLag {
-        group,
-        topic,
-        is_retry,
-        messages: 0,
-        age_ms: None,
-        oldest: None,
-        ready: 0,
-        ready_age_ms: None,
-        oldest_ready: None,
-    };
+    let mut lag = ConsumerLag { group, topic, is_retry, ..ConsumerLag::default() };
     let (mut furthest, mut most_ready) = (0, 0);
     let (topic, group, has_pops) = (&*lag.topic, &*lag.group, pop.pending() > 0);
     for (&QueueProgress { queue, committed, pulled }, loaded) in queues.zip(loaded) {

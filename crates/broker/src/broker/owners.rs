@@ -188,7 +188,7 @@ impl Broker {
             expired_unread: &self.expired_unread,
             store: &self.store,
             tables: &self.tables,
-            static_topics: &self.tables.static_topics,
+            counters: &self.counters,
             filters: &self.filters,
             limits: &self.limits,
             pop: &self.pop,
@@ -201,7 +201,6 @@ impl Broker {
             pops: self.pops(),
             queues: self.queues(),
             scheduler: self.scheduler(),
-            stats: self.stats(),
         }
     }
 

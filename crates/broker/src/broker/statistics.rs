@@ -181,11 +181,6 @@ impl Statistics<'_> {
         self.counters.transactions_given_up.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Removes the counters of a deleted group.
-    pub(crate) fn forget_group_counts(&self, group: &str) {
-        self.counters.forget_group(group);
-    }
-
     /// The windows of the counter that RocketMQ calls `name`, for `key`; `None` if nothing was
     /// counted.
     pub(crate) fn counted(&self, name: &str, key: &str) -> Option<BrokerStats> {

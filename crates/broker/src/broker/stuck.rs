@@ -93,7 +93,7 @@ impl StuckQueues {
         now: Millis,
     ) -> Option<i64> {
         if limit_ms == 0 || heads.consumers.is_empty() {
-            self.clear();
+            *lock(&self.behind) = Arc::default();
             return None;
         }
         let (every_ms, mut next_scan) = (scan_every_ms(limit_ms), lock(&self.next_scan));
@@ -109,13 +109,6 @@ impl StuckQueues {
             *lock(&self.behind) = Arc::new(behind);
         }
         Some(next_scan.since(now))
-    }
-
-    pub(crate) fn clear(&self) {
-        let mut behind = lock(&self.behind);
-        if !behind.is_empty() {
-            *behind = Arc::default();
-        }
     }
 }
 

@@ -235,7 +235,7 @@ fn check(
         }
         _ => (EXPRESSION_TAG, SUBSCRIBE_ALL),
     };
-    broker.clients().note_subscription((&header.consumer_group, &header.topic), wants, now);
+    broker.pulled_subscriptions.note((&header.consumer_group, &header.topic), wants, now);
     check_room(broker, &**peer, &header.consumer_group)?;
     let deadline = poll_deadline(broker, header.born_time, header.poll_time, now);
     Ok(PopRequest {

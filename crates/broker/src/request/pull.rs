@@ -254,7 +254,7 @@ fn check(
             header.expression_type.as_deref().unwrap_or(EXPRESSION_TAG),
             header.subscription.as_deref().unwrap_or_default(),
         );
-        broker.clients().note_subscription((name, &header.topic), wants, now);
+        broker.pulled_subscriptions.note((name, &header.topic), wants, now);
         filter
     } else {
         MessageFilter::All
