@@ -251,7 +251,8 @@ impl PopReviver<'_> {
         for (queue, revival) in (0..).zip(&self.pop.revivals) {
             let mut all: Vec<_> = topics.iter().flat_map(|it| lock(revival).of_topic(it)).collect();
             all.retain_mut(|due| {
-                let after = self.store.offset_by_position(&due.topic, queue_id(due.queue), end);
+                let after =
+                    self.store.offset_by_position(&due.name.topic, queue_id(due.name.queue), end);
                 has_all &= after.is_ok();
                 let after = after.map_or(0, |after| after.0 as i64);
                 due.offsets.retain(|offset| *offset < after);
@@ -509,7 +510,7 @@ impl PopReviver<'_> {
     ) -> Option<Millis> {
         let mut due = lock(&self.pop.revivals[queue as usize]).due(time, CHECK_POINTS_PER_STEP);
         // An attempt has not failed if its acknowledgement may have been refused.
-        due.iter_mut().for_each(|due| due.suspend |= due.pop_time < since.time().0);
+        due.iter_mut().for_each(|due| due.suspend |= due.name.pop_time < since.time().0);
         let more = due.len() == CHECK_POINTS_PER_STEP;
         self.revive_all(queue, due, now);
         more.then_some(now)
@@ -519,12 +520,12 @@ impl PopReviver<'_> {
     fn revive_all(&self, queue: i32, all: Vec<DueMessages>, now: Millis) -> bool {
         let (revival, mut has_all) = (&self.pop.revivals[queue as usize], true);
         for due in all {
-            let topic = match due.topic.len() {
+            let topic = match due.name.topic.len() {
                 // A shortened name does not tell its first topic.
-                PREFIXED_TOPIC_LEN_MAX => &due.topic,
-                _ => normal_topic(&due.topic, &due.group),
+                PREFIXED_TOPIC_LEN_MAX => &due.name.topic,
+                _ => normal_topic(&due.name.topic, &due.name.group),
             };
-            let group = &*due.group;
+            let group = &*due.name.group;
             if !self.tables.topics.contains(topic) || !self.tables.groups.contains(group) {
                 skua_coverage::info!(topic, group, "topic or group is gone, nothing is revived");
                 lock(revival).drop_check_point(due.revive_offset);
@@ -536,24 +537,27 @@ impl PopReviver<'_> {
                     Ok(()) => lock(revival).finish(due.revive_offset, offset),
                     Err(DeliveryError::Permanent(cause)) => {
                         skua_coverage::warn!(
-                            topic = &*due.topic,
+                            topic = &*due.name.topic,
                             group,
-                            queue = due.queue,
+                            queue = due.name.queue,
                             offset,
                             cause,
                             "a popped message cannot be revived"
                         );
                         lock(revival).finish(due.revive_offset, offset);
                         let min = self.store.min_physical_offset();
-                        let kept =
-                            self.store.offset_by_position(&due.topic, queue_id(due.queue), min);
+                        let kept = self.store.offset_by_position(
+                            &due.name.topic,
+                            queue_id(due.name.queue),
+                            min,
+                        );
                         expired += u64::from(kept.is_ok_and(|kept| offset < kept.0 as i64));
                     }
                     Err(DeliveryError::Transient(cause)) => {
                         skua_coverage::warn!(
-                            topic = &*due.topic,
+                            topic = &*due.name.topic,
                             group,
-                            queue = due.queue,
+                            queue = due.name.queue,
                             offset,
                             cause,
                             "a popped message is not revived yet"
@@ -581,13 +585,13 @@ impl PopReviver<'_> {
         due: &DueMessages,
         offset: i64,
     ) -> Result<Bytes, DeliveryError> {
-        let source = u32::try_from(due.queue).map(QueueId);
+        let source = u32::try_from(due.name.queue).map(QueueId);
         let source =
-            source.map_err(|_| DeliveryError::Permanent(format!("queue {}", due.queue)))?;
+            source.map_err(|_| DeliveryError::Permanent(format!("queue {}", due.name.queue)))?;
         let limits = ReadLimits { max_messages: 1 };
-        let mut read = self.store.read(&due.topic, source, offset, limits, &mut |_| true);
+        let mut read = self.store.read(&due.name.topic, source, offset, limits, &mut |_| true);
         if read.status == ReadStatus::OffsetTooSmall {
-            let (queue, all) = ((&*due.topic, source), ExtraFilters::default());
+            let (queue, all) = ((&*due.name.topic, source), ExtraFilters::default());
             read = self.messages.read(queue, offset, limits, &mut |_| true, all).map_err(
                 |pending| {
                     pending.start();
@@ -608,11 +612,11 @@ impl PopReviver<'_> {
             return Err(gone("another message has its offset"));
         }
         // A receipt may name any offset of a retry topic that several groups share.
-        let is_own = due.topic.strip_prefix(RETRY_PREFIX) == Some(&*due.group);
-        if due.topic.starts_with(RETRY_PREFIX)
+        let is_own = due.name.topic.strip_prefix(RETRY_PREFIX) == Some(&*due.name.group);
+        if due.name.topic.starts_with(RETRY_PREFIX)
             && !is_own
-            && !is_retried_for(&due.group, record.properties())
-            || is_retried_for_other(&due.group, &due.topic, record.properties())
+            && !is_retried_for(&due.name.group, record.properties())
+            || is_retried_for_other(&due.name.group, &due.name.topic, record.properties())
         {
             return Err(gone("the message belongs to another group"));
         }
@@ -633,9 +637,9 @@ impl PopReviver<'_> {
         }
         let bytes = self.popped_record(due, offset)?;
         let record = Record::parse(&bytes)?;
-        let retry_topic = self.ensure_retry_topic(&due.topic, &due.group, now)?;
-        let properties = revived_properties(&record, due.pop_time, &due.group);
-        let attempts = attempts_before(&due.topic, record.reconsume_times());
+        let retry_topic = self.ensure_retry_topic(&due.name.topic, &due.name.group, now)?;
+        let properties = revived_properties(&record, due.name.pop_time, &due.name.group);
+        let attempts = attempts_before(&due.name.topic, record.reconsume_times());
         let again = NewRecord {
             topic: &retry_topic,
             queue_id: QueueId(0),
@@ -645,17 +649,7 @@ impl PopReviver<'_> {
             properties: properties.as_bytes(),
             ..NewRecord::copy_of(&record)
         };
-        let done = ReviveEntry::Ack(Ack {
-            offset,
-            offsets: None,
-            invisible_time: None,
-            broker_name: due.broker.to_string(),
-            group: due.group.to_string(),
-            pop_time: due.pop_time,
-            queue_id: due.queue,
-            start_offset: due.start_offset,
-            topic: due.topic.to_string(),
-        });
+        let done = ReviveEntry::Ack(Ack { offset, ..due.name.ack() });
         let outgoing = ReviveBatch::new(std::slice::from_ref(&done), now);
         let revive_queue = QueueId(queue as u32);
         let mut records = vec![again];
@@ -667,9 +661,9 @@ impl PopReviver<'_> {
         ));
         let receipts = self.store.append_batch(&records, now)?;
         self.pop.note_unconfirmed(&receipts);
-        self.stats.count_revived(&due.topic, &due.group);
+        self.stats.count_revived(&due.name.topic, &due.name.group);
         if !due.suspend {
-            self.stats.count_retry(&due.topic, &due.group);
+            self.stats.count_retry(&due.name.topic, &due.name.group);
         }
         self.stats.count_pop_entry(&done, |stats| &stats.pop_entries_written);
         let size = receipts.first().map_or(0, |receipt| receipt.size);

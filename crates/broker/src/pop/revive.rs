@@ -27,13 +27,30 @@ const EARLY_ACKS_MAX: u64 = 10_000;
 
 /// The name of a check point. Acknowledgements have the same name.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct CheckPointKey {
-    topic: Arc<str>,
-    group: Arc<str>,
+pub(crate) struct CheckPointKey {
+    pub topic: Arc<str>,
+    pub group: Arc<str>,
     broker: Arc<str>,
-    queue: i32,
+    pub queue: i32,
     start_offset: i64,
-    pop_time: i64,
+    pub pop_time: i64,
+}
+
+impl CheckPointKey {
+    /// An acknowledgement with this name. The caller sets its offsets.
+    pub(crate) fn ack(&self) -> Ack {
+        Ack {
+            offset: -1,
+            offsets: None,
+            invisible_time: None,
+            broker_name: self.broker.to_string(),
+            group: self.group.to_string(),
+            pop_time: self.pop_time,
+            queue_id: self.queue,
+            start_offset: self.start_offset,
+            topic: self.topic.to_string(),
+        }
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -79,12 +96,7 @@ struct EarlyAck {
 pub(crate) struct DueMessages {
     /// The offset of the check point in the revive queue.
     pub revive_offset: i64,
-    pub topic: Arc<str>,
-    pub group: Arc<str>,
-    pub broker: Arc<str>,
-    pub queue: i32,
-    pub start_offset: i64,
-    pub pop_time: i64,
+    pub name: CheckPointKey,
     pub suspend: bool,
     /// The messages that are not acknowledged.
     pub offsets: Vec<i64>,
@@ -93,23 +105,14 @@ pub(crate) struct DueMessages {
 impl DueMessages {
     /// The name of one of these messages in the list of an acting slave.
     pub(crate) fn key(&self, offset: i64) -> escaped::EscapeKey {
-        let key = GroupQueue { topic: &*self.topic, group: &*self.group, queue: self.queue };
-        escaped::EscapeKey::popped(key, offset, self.pop_time)
+        let name = &self.name;
+        let key = GroupQueue { topic: &*name.topic, group: &*name.group, queue: name.queue };
+        escaped::EscapeKey::popped(key, offset, name.pop_time)
     }
 
     /// An acknowledgement of all these messages.
     pub(crate) fn end(&self) -> ReviveEntry {
-        ReviveEntry::Ack(Ack {
-            offset: -1,
-            offsets: Some(self.offsets.clone()),
-            invisible_time: None,
-            broker_name: self.broker.to_string(),
-            group: self.group.to_string(),
-            pop_time: self.pop_time,
-            queue_id: self.queue,
-            start_offset: self.start_offset,
-            topic: self.topic.to_string(),
-        })
+        ReviveEntry::Ack(Ack { offsets: Some(self.offsets.clone()), ..self.name.ack() })
     }
 }
 
@@ -526,17 +529,8 @@ impl ReviveQueueState {
             return None;
         }
         if let Some(EarlyAck { key, offsets, invisible_time, .. }) = self.early.get(&oldest) {
-            return Some(ReviveEntry::Ack(Ack {
-                offset: -1,
-                offsets: Some(offsets.clone()),
-                invisible_time: Some(*invisible_time),
-                broker_name: key.broker.to_string(),
-                group: key.group.to_string(),
-                pop_time: key.pop_time,
-                queue_id: key.queue,
-                start_offset: key.start_offset,
-                topic: key.topic.to_string(),
-            }));
+            let (offsets, invisible_time) = (Some(offsets.clone()), Some(*invisible_time));
+            return Some(ReviveEntry::Ack(Ack { offsets, invisible_time, ..key.ack() }));
         }
         Some(ReviveEntry::CheckPoint(self.pending.get(&oldest)?.check_point()))
     }
@@ -566,16 +560,9 @@ impl PendingCheckPoint {
     }
 
     fn shown(&self, revive_offset: i64) -> DueMessages {
-        let CheckPointKey { topic, group, broker, queue, start_offset, pop_time } =
-            self.key.clone();
         DueMessages {
             revive_offset,
-            topic,
-            group,
-            broker,
-            queue,
-            start_offset,
-            pop_time,
+            name: self.key.clone(),
             suspend: self.suspend,
             offsets: self.open().collect(),
         }

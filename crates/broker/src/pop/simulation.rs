@@ -290,20 +290,10 @@ impl PopSimulation {
         self.read(false);
         for due in self.revival.due(Millis(self.now), 100) {
             for &offset in &due.offsets {
-                let retry = &*due.topic == RETRY_TOPIC;
+                let retry = &*due.name.topic == RETRY_TOPIC;
                 let message =
                     if retry { self.retry[offset as usize] } else { self.normal[offset as usize] };
-                let done = ReviveEntry::Ack(Ack {
-                    offset,
-                    offsets: None,
-                    invisible_time: None,
-                    broker_name: due.broker.to_string(),
-                    group: due.group.to_string(),
-                    pop_time: due.pop_time,
-                    queue_id: due.queue,
-                    start_offset: due.start_offset,
-                    topic: due.topic.to_string(),
-                });
+                let done = ReviveEntry::Ack(Ack { offset, ..due.name.ack() });
                 let crash = self.dice.one_in(100);
                 // Both records are in one append. A crash may keep the message without the entry
                 // that says that it is done.

@@ -313,11 +313,11 @@ impl EscapeBacklog {
             {
                 self.revivals[queue].drop_check_point(due.revive_offset);
                 for &offset in &due.offsets {
-                    if acting.tables.groups.contains(&due.group)
+                    if acting.tables.groups.contains(&due.name.group)
                         && let Ok(bytes) = acting.pops.popped_record(&due, offset)
                         && let Ok(record) = Record::parse(&bytes)
                     {
-                        let topic = normal_topic(&due.topic, &due.group);
+                        let topic = normal_topic(&due.name.topic, &due.name.group);
                         self.push(topic, &record, due.key(offset), EscapeKind::Popped(due.clone()));
                     }
                 }

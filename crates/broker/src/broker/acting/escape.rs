@@ -80,9 +80,9 @@ impl EscapingMessage {
                 return None;
             }
             if !topic.starts_with(RETRY_PREFIX) {
-                stored_topic = retry_topic_v1(topic, &due.group);
+                stored_topic = retry_topic_v1(topic, &due.name.group);
             }
-            let revived = revived_properties(&record, due.pop_time, &due.group);
+            let revived = revived_properties(&record, due.name.pop_time, &due.name.group);
             (message, queue_id) = (PropertiesEditor::from(Properties::new(&revived)), None);
             reconsume_times = reconsume_times.saturating_add(i32::from(!due.suspend));
         }
