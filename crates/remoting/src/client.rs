@@ -24,7 +24,7 @@ use crate::link::ConnectionHandle;
 use crate::pool::MemoryPools;
 use crate::shared::{ConnectionSide, ShutdownStage, TransportState};
 use crate::tls::{ClientTls, MaybeTlsStream};
-use crate::{RemotingMetrics, ResponseCodec, TransportLimits, connection};
+use crate::{RemotingMetrics, TransportLimits, connection};
 
 #[derive(Clone, Debug)]
 pub struct ClientOptions {
@@ -198,12 +198,7 @@ impl Client {
             tls: options.tls,
             check: options.check,
             limits_silence: options.limits_silence,
-            shared: TransportState::new(
-                handler,
-                limits,
-                ResponseCodec::default(),
-                ConnectionSide::Client(proxied_for),
-            ),
+            shared: TransportState::new(handler, limits, ConnectionSide::Client(proxied_for)),
             routes: Mutex::default(),
         }))
     }

@@ -39,7 +39,7 @@ use crate::shared::{ConnectionRegistration, ShutdownStage, TransportState};
 use crate::tls::{self, MaybeTlsStream, TlsMode};
 use crate::write_queue::WriteQueue;
 use crate::wrong_port::Protocol;
-use crate::{RemotingMetrics, ResponseCodec, TransportLimits};
+use crate::{RemotingMetrics, TransportLimits};
 use accounting::LocalCounters;
 use close_reason::CloseReason;
 use memory::ConnectionMemory;
@@ -576,11 +576,8 @@ impl Connection {
         }
         answer.opaque = ticket.opaque;
         answer.flag |= FLAG_RESPONSE;
-        answer.codec = match self.shared().answer_codec {
-            ResponseCodec::Json => HeaderCodec::Json,
-            ResponseCodec::Binary => HeaderCodec::Binary,
-            ResponseCodec::SameAsRequest => ticket.codec,
-        };
+        // Java's servers also answer a binary header in JSON. Every client reads both encodings.
+        answer.codec = HeaderCodec::Json;
         self.tally.answers += 1;
         self.write.push(&answer);
     }

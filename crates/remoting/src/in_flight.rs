@@ -5,7 +5,7 @@ use std::task::{Context, Poll, ready};
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use skua_protocol::command::{Command, HeaderCodec};
+use skua_protocol::command::Command;
 use skua_protocol::service::{BoxFuture, ServiceOutcome};
 use skua_protocol::{RequestCode, ResponseCode};
 use tokio::sync::oneshot;
@@ -45,7 +45,6 @@ impl InFlightRequests {
 pub(crate) struct ResponseContext {
     pub code: i32,
     pub opaque: i32,
-    pub codec: HeaderCodec,
     pub one_way: bool,
     pub bytes: usize,
     pub read_at: Instant,
@@ -54,9 +53,9 @@ pub(crate) struct ResponseContext {
 
 impl ResponseContext {
     pub(crate) fn new(request: &Command, bytes: usize, read_at: Instant) -> Self {
-        let Command { code, opaque, codec, .. } = *request;
+        let Command { code, opaque, .. } = *request;
         let one_way = request.is_one_way();
-        Self { code, opaque, codec, one_way, bytes, read_at, has_waited: false }
+        Self { code, opaque, one_way, bytes, read_at, has_waited: false }
     }
 
     /// True if the request hides messages from other consumers, also if nobody reads its answer.

@@ -38,13 +38,3 @@ pub use metrics::{RemotingMetrics, RequestMetricKey};
 pub use other_protocol::{HandoffConnection, ProtocolHandoff};
 pub use proxy_protocol::TrustedProxies;
 pub use read_buffer::early_answers;
-
-/// The header encoding of answers. Every client reads both encodings.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum ResponseCodec {
-    /// The default of Java servers, even for requests with binary headers.
-    #[default]
-    Json,
-    Binary,
-    SameAsRequest,
-}

@@ -19,7 +19,7 @@ use crate::descriptors::{self, ConnectionPurpose, is_reserved};
 use crate::proxy_protocol::TrustedProxies;
 use crate::shared::{AcceptOptions, ConnectionSide, TransportState};
 use crate::tls::{MaybeTlsStream, ServerTls};
-use crate::{ProtocolHandoff, RemotingMetrics, ResponseCodec, TransportLimits};
+use crate::{ProtocolHandoff, RemotingMetrics, TransportLimits};
 
 /// Pause after `accept` has failed, usually because there are no file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -123,7 +123,6 @@ fn bind_addr(addr: SocketAddr, options: &BindOptions) -> io::Result<TcpListener>
 #[derive(Clone, Debug, Default)]
 pub struct ServerOptions {
     pub limits: TransportLimits,
-    pub answer_codec: ResponseCodec,
     /// Without this, TLS is refused.
     pub tls: Option<Arc<ServerTls>>,
     pub proxies: TrustedProxies,
@@ -155,10 +154,9 @@ impl Server {
         options: ServerOptions,
     ) -> io::Result<Self> {
         let local_addr = listener.local_addr()?;
-        let ServerOptions { limits, answer_codec, tls, proxies, pushes, other_protocol } = options;
+        let ServerOptions { limits, tls, proxies, pushes, other_protocol } = options;
         let accepts = AcceptOptions { tls, proxies, pushes: Some(pushes), other_protocol };
-        let shared =
-            TransportState::new(service, limits, answer_codec, ConnectionSide::Server(accepts));
+        let shared = TransportState::new(service, limits, ConnectionSide::Server(accepts));
         let accepting = tokio::spawn(accept(listener.0, Arc::clone(&shared), local_addr));
         Ok(Self { shared, local_addr, accepting })
     }

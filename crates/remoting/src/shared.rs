@@ -17,14 +17,13 @@ use crate::blocking::BlockingPool;
 use crate::link::{ConnectionHandle, wall_clock};
 use crate::proxy_protocol::TrustedProxies;
 use crate::tls::ServerTls;
-use crate::{ProtocolHandoff, RemotingMetrics, ResponseCodec, TransportLimits};
+use crate::{ProtocolHandoff, RemotingMetrics, TransportLimits};
 
 /// State that all connections of one server or client share.
 pub(crate) struct TransportState {
     pub service: Arc<dyn Service>,
     pub limits: TransportLimits,
     pub metrics: Arc<RemotingMetrics>,
-    pub answer_codec: ResponseCodec,
     /// True if connections come from clients. They may begin with a PROXY preamble and with TLS.
     pub is_server: bool,
     /// The client of a proxy for whom long answers [count](crate::ProxiedClient).
@@ -80,7 +79,6 @@ impl TransportState {
     pub(crate) fn new(
         service: Arc<dyn Service>,
         limits: TransportLimits,
-        answer_codec: ResponseCodec,
         side: ConnectionSide,
     ) -> Arc<Self> {
         let (is_server, accepts, proxied_for) = match side {
@@ -93,7 +91,6 @@ impl TransportState {
             service,
             limits,
             metrics: Arc::default(),
-            answer_codec,
             is_server,
             proxied_for,
             tls,

@@ -12,7 +12,7 @@ use skua_protocol::command::{Command, FLAG_RESPONSE, HeaderCodec};
 use skua_protocol::frame;
 use skua_protocol::{RequestCode, ResponseCode};
 use skua_remoting::{
-    BindOptions, Listener, ResponseCodec, Server, ServerOptions, TransportLimits, TrustedProxies,
+    BindOptions, Listener, Server, ServerOptions, TransportLimits, TrustedProxies,
 };
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -168,20 +168,13 @@ async fn one_way_requests_are_served_and_never_answered() {
 }
 
 #[tokio::test]
-async fn both_header_codecs_are_read_and_answers_use_the_configured_one() {
-    use HeaderCodec::{Binary, Json};
-    for (answer_codec, for_json, for_binary) in [
-        (ResponseCodec::Json, Json, Json),
-        (ResponseCodec::Binary, Binary, Binary),
-        (ResponseCodec::SameAsRequest, Json, Binary),
-    ] {
-        let running = start_with(ServerOptions { answer_codec, ..Default::default() });
-        let mut client = running.client().await;
-        // Binary headers have 16 bits for the code.
-        for (codec, expected) in [(Json, for_json), (Binary, for_binary)] {
-            let answer = client.ask(7, Command { codec, ..raw(ECHO, "x") }).await;
-            assert_eq!((answer.codec, &answer.body[..]), (expected, &b"x"[..]));
-        }
+async fn both_header_codecs_are_read_and_answers_are_json() {
+    let running = start(TransportLimits::default());
+    let mut client = running.client().await;
+    // Binary headers have 16 bits for the code.
+    for codec in [HeaderCodec::Json, HeaderCodec::Binary] {
+        let answer = client.ask(7, Command { codec, ..raw(ECHO, "x") }).await;
+        assert_eq!((answer.codec, &answer.body[..]), (HeaderCodec::Json, &b"x"[..]));
     }
 }
 
