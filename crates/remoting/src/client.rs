@@ -3,8 +3,6 @@
 use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::atomic::AtomicUsize;
-use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -32,8 +30,6 @@ pub struct ClientOptions {
     /// Milliseconds for finding the address and connecting. The time limit of the call also covers
     /// them (Java: `connectTimeoutMillis`).
     pub connect_timeout_ms: u64,
-    /// More than one helps only if the task of a single connection is the bottleneck.
-    pub connections_per_address: usize,
     /// Changes every request before it is sent.
     pub hook: Option<RpcHook>,
     /// If set, every connection uses TLS.
@@ -83,7 +79,6 @@ impl Default for ClientOptions {
         Self {
             limits: TransportLimits::default(),
             connect_timeout_ms: 3_000,
-            connections_per_address: 1,
             hook: None,
             tls: None,
             check: None,
@@ -148,20 +143,14 @@ pub struct Client(Arc<ClientState>);
 struct ClientState {
     shared: Arc<TransportState>,
     connect_timeout: Duration,
-    connections_per_address: usize,
     hook: Option<RpcHook>,
     tls: Option<Arc<ClientTls>>,
     check: Option<Arc<dyn ServerCheck>>,
     limits_silence: bool,
-    routes: Mutex<HashMap<String, Arc<ConnectionPool>>>,
+    slots: Mutex<HashMap<String, Arc<ConnectionSlot>>>,
 }
 
-/// The connections to one address.
-struct ConnectionPool {
-    slots: Box<[ConnectionSlot]>,
-    next: AtomicUsize,
-}
-
+/// The connection to one address.
 #[derive(Default)]
 struct ConnectionSlot {
     link: Mutex<Option<Arc<ConnectionHandle>>>,
@@ -193,13 +182,12 @@ impl Client {
         }
         Self(Arc::new(ClientState {
             connect_timeout: Duration::from_millis(options.connect_timeout_ms),
-            connections_per_address: options.connections_per_address.max(1),
             hook: options.hook,
             tls: options.tls,
             check: options.check,
             limits_silence: options.limits_silence,
             shared: TransportState::new(handler, limits, ConnectionSide::Client(proxied_for)),
-            routes: Mutex::default(),
+            slots: Mutex::default(),
         }))
     }
 
@@ -285,11 +273,7 @@ impl Client {
 
     /// Returns an open connection to `addr`.
     async fn link(&self, addr: &str, due: Instant) -> Result<Arc<ConnectionHandle>, CallError> {
-        let route = self.route(addr);
-        let slot = match &*route.slots {
-            [only] => only,
-            many => &many[route.next.fetch_add(1, Relaxed) % many.len()],
-        };
+        let slot = self.slot(addr);
         if let Some(link) = slot.open_link() {
             return Ok(link);
         }
@@ -337,18 +321,14 @@ impl Client {
         dial::dial_by(addr, due, link).await
     }
 
-    fn route(&self, addr: &str) -> Arc<ConnectionPool> {
-        let mut routes = self.0.routes();
-        if let Some(route) = routes.get(addr) {
-            return Arc::clone(route);
+    fn slot(&self, addr: &str) -> Arc<ConnectionSlot> {
+        let mut slots = lock(&self.0.slots);
+        if let Some(slot) = slots.get(addr) {
+            return Arc::clone(slot);
         }
         // Removes addresses that have no open connection and that no call uses.
-        routes.retain(|_, route| Arc::strong_count(route) > 1 || route.is_alive());
-        let slots =
-            (0..self.0.connections_per_address).map(|_| ConnectionSlot::default()).collect();
-        let route = Arc::new(ConnectionPool { slots, next: AtomicUsize::new(0) });
-        routes.insert(addr.to_owned(), Arc::clone(&route));
-        route
+        slots.retain(|_, slot| Arc::strong_count(slot) > 1 || slot.open_link().is_some());
+        Arc::clone(slots.entry(addr.to_owned()).or_default())
     }
 }
 
@@ -357,16 +337,6 @@ impl ClientState {
         if let Some(hook) = &self.hook {
             (hook.0)(request, link.remote_addr());
         }
-    }
-
-    fn routes(&self) -> MutexGuard<'_, HashMap<String, Arc<ConnectionPool>>> {
-        lock(&self.routes)
-    }
-}
-
-impl ConnectionPool {
-    fn is_alive(&self) -> bool {
-        self.slots.iter().any(|slot| slot.open_link().is_some())
     }
 }
 

@@ -205,17 +205,6 @@ async fn requests_of_the_server_go_to_the_handler() {
     assert_eq!(answer.body, "from the server, handled");
 }
 
-#[tokio::test]
-async fn several_connections_take_turns() {
-    let running = start(TransportLimits::default());
-    let addr = running.addr().to_string();
-    let client = Client::new(ClientOptions { connections_per_address: 3, ..Default::default() });
-    for _ in 0..9 {
-        client.call(&addr, raw(ECHO, ""), 30_000).await.expect("an answer");
-    }
-    assert_eq!(running.metrics().connections_accepted.load(SeqCst), 3);
-}
-
 /// Answers GET_MAX_OFFSET for one topic.
 struct Offsets;
 
