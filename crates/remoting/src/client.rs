@@ -232,17 +232,6 @@ impl Client {
     }
 
     /// Like [`call`](Self::call), with typed headers. Any response code except SUCCESS is an error.
-    pub async fn request<H: Request>(
-        &self,
-        addr: &str,
-        header: &H,
-        timeout_ms: u64,
-    ) -> Result<H::Response, CallError> {
-        let answer = self.request_with_body(addr, header, Bytes::new(), timeout_ms).await?;
-        Ok(answer.0)
-    }
-
-    /// Like [`request`](Self::request), with a body in the request and in the answer.
     pub async fn request_with_body<H: Request>(
         &self,
         addr: &str,

@@ -496,7 +496,6 @@ impl Connection {
     fn serve(&mut self, ticket: ResponseContext, request: Command, wall_now: Millis) {
         self.served_in_round = true;
         self.tally.requests += 1;
-        self.tally.one_way += u64::from(ticket.one_way);
         if ticket.is_pop() && self.socket.has_peer_closed() {
             let why = "this pop takes no messages, because its client has closed the connection";
             return self.answer(&ticket, Command::error(ResponseCode::SystemError, why));

@@ -25,15 +25,12 @@ pub struct RemotingMetrics {
     pub connections_refused: AtomicU64,
     /// Connections that are not read because a limit is reached.
     pub connections_paused_now: AtomicU64,
-    /// The number of times that a connection was paused.
-    pub pauses: AtomicU64,
     pub requests: AtomicU64,
     pub requests_in_flight_now: AtomicU64,
     /// Requests that wait for a thread of the blocking pool.
     pub requests_queued_now: AtomicU64,
     /// The times from reading requests to answering them. Unknown request codes are left out.
     pub times: Mutex<BTreeMap<RequestMetricKey, LatencyHistogram>>,
-    pub one_way_requests: AtomicU64,
     /// Answers to requests of the other side.
     pub answers: AtomicU64,
     /// Answers of the other side that no call waited for.

@@ -13,7 +13,6 @@ use crate::{PROGRESS_BYTES, RemotingMetrics, RequestMetricKey};
 #[derive(Default)]
 pub(super) struct LocalCounters {
     pub requests: u64,
-    pub one_way: u64,
     pub answers: u64,
     pub bytes_in: u64,
     pub bytes_out: u64,
@@ -92,7 +91,6 @@ impl Connection {
             (!paused).into(),
             paused.into(),
         );
-        RemotingMetrics::add(&self.metrics().pauses, paused.into());
     }
 
     /// Adds the counts of this wake-up to the shared metrics.
@@ -111,7 +109,6 @@ impl Connection {
         let in_flight = self.requests_in_flight() as u64;
         let metrics = self.metrics();
         RemotingMetrics::add(&metrics.requests, tally.requests);
-        RemotingMetrics::add(&metrics.one_way_requests, tally.one_way);
         RemotingMetrics::add(&metrics.answers, tally.answers);
         RemotingMetrics::add(&metrics.bytes_in, tally.bytes_in);
         RemotingMetrics::add(&metrics.bytes_out, tally.bytes_out);

@@ -238,8 +238,10 @@ async fn typed_requests_give_typed_answers_or_say_what_was_wrong() {
     let known = client.request_with_body(&addr, &asked("known"), "body", 30_000).await;
     let (header, body) = known.expect("an offset");
     assert_eq!((header.offset, &body[..]), (77, &b"body"[..]));
-    let refused = client.request(&addr, &asked("unknown"), 30_000).await.expect_err("refused");
+    let refused = client.request_with_body(&addr, &asked("unknown"), "", 30_000).await;
+    let refused = refused.expect_err("refused");
     assert_eq!(refused.to_string(), format!("{addr} answered TOPIC_NOT_EXIST (17): no such topic"));
-    let odd = client.request(&addr, &asked("odd"), 30_000).await.expect_err("no offset in it");
+    let odd = client.request_with_body(&addr, &asked("odd"), "", 30_000).await;
+    let odd = odd.expect_err("no offset in it");
     assert!(matches!(odd, CallError::Header { .. }), "{odd}");
 }
