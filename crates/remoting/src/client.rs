@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::dial::{self, DialError};
 use crate::link::ConnectionHandle;
 use crate::pool::MemoryPools;
-use crate::shared::{ConnectionSide, ShutdownStage, TransportState};
+use crate::shared::{ShutdownStage, TransportState};
 use crate::tls::{ClientTls, MaybeTlsStream};
 use crate::{RemotingMetrics, TransportLimits, connection};
 
@@ -186,7 +186,7 @@ impl Client {
             tls: options.tls,
             check: options.check,
             limits_silence: options.limits_silence,
-            shared: TransportState::new(handler, limits, ConnectionSide::Client(proxied_for)),
+            shared: Arc::new(TransportState::of_client(handler, limits, proxied_for)),
             slots: Mutex::default(),
         }))
     }

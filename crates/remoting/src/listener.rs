@@ -17,7 +17,7 @@ use tokio::task::JoinHandle;
 use crate::connection;
 use crate::descriptors::{self, ConnectionPurpose, is_reserved};
 use crate::proxy_protocol::TrustedProxies;
-use crate::shared::{AcceptOptions, ConnectionSide, TransportState};
+use crate::shared::TransportState;
 use crate::tls::{MaybeTlsStream, ServerTls};
 use crate::{ProtocolHandoff, RemotingMetrics, TransportLimits};
 
@@ -154,9 +154,7 @@ impl Server {
         options: ServerOptions,
     ) -> io::Result<Self> {
         let local_addr = listener.local_addr()?;
-        let ServerOptions { limits, tls, proxies, pushes, other_protocol } = options;
-        let accepts = AcceptOptions { tls, proxies, pushes: Some(pushes), other_protocol };
-        let shared = TransportState::new(service, limits, ConnectionSide::Server(accepts));
+        let shared = Arc::new(TransportState::of_server(service, options));
         let accepting = tokio::spawn(accept(listener.0, Arc::clone(&shared), local_addr));
         Ok(Self { shared, local_addr, accepting })
     }
@@ -189,36 +187,23 @@ impl Drop for Server {
     }
 }
 
-/// Logs a problem once, until the problem is over.
-#[derive(Default)]
-struct LogOnce(bool);
-
-impl LogOnce {
-    fn is_first(&mut self) -> bool {
-        !std::mem::replace(&mut self.0, true)
-    }
-
-    fn over(&mut self) {
-        self.0 = false;
-    }
-}
-
 async fn accept(listener: TcpListener, shared: Arc<TransportState>, local_addr: SocketAddr) {
-    let (mut refusing, mut failing) = (LogOnce::default(), LogOnce::default());
+    // Each problem is logged once, until it is over.
+    let (mut is_refusing, mut is_failing) = (false, false);
     loop {
         let (socket, remote_addr) = match listener.accept().await {
             Ok(accepted) => accepted,
             // The client disconnected before it was accepted.
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => continue,
             Err(error) => {
-                if failing.is_first() {
+                if !std::mem::replace(&mut is_failing, true) {
                     tracing::error!(%local_addr, %error, "cannot accept connections");
                 }
                 tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
         };
-        failing.over();
+        is_failing = false;
         let limit = shared.limits.connections_max;
         let open = shared.metrics.connections_now.load(Relaxed);
         let is_short = is_reserved(&socket, ConnectionPurpose::Clients);
@@ -226,7 +211,7 @@ async fn accept(listener: TcpListener, shared: Arc<TransportState>, local_addr: 
             && !shared.has_capacity(&QuotaOwner::at(remote_addr.ip()))
         {
             RemotingMetrics::add(&shared.metrics.connections_refused, 1);
-            if refusing.is_first() {
+            if !std::mem::replace(&mut is_refusing, true) {
                 let open_files_max = descriptors::max();
                 tracing::warn!(%local_addr, %remote_addr, open, limit, open_files_max, "connection refused: limit reached");
             }
@@ -234,7 +219,7 @@ async fn accept(listener: TcpListener, shared: Arc<TransportState>, local_addr: 
         }
         // The problem is over when a sixteenth of all connections has closed, not after one.
         if !is_short && open < (limit - limit / 16) as u64 {
-            refusing.over();
+            is_refusing = false;
         }
         RemotingMetrics::add(&shared.metrics.connections_accepted, 1);
         start(&shared, socket, remote_addr);

@@ -17,7 +17,7 @@ use crate::blocking::BlockingPool;
 use crate::link::{ConnectionHandle, wall_clock};
 use crate::proxy_protocol::TrustedProxies;
 use crate::tls::ServerTls;
-use crate::{ProtocolHandoff, RemotingMetrics, TransportLimits};
+use crate::{ProtocolHandoff, RemotingMetrics, ServerOptions, TransportLimits};
 
 /// State that all connections of one server or client share.
 pub(crate) struct TransportState {
@@ -60,43 +60,29 @@ pub(crate) enum ShutdownStage {
     Closing = 2,
 }
 
-pub(crate) enum ConnectionSide {
-    Server(AcceptOptions),
-    /// With [`TransportState::proxied_for`].
-    Client(Option<QuotaOwner>),
-}
-
-/// Options that only servers have.
-#[derive(Default)]
-pub(crate) struct AcceptOptions {
-    pub tls: Option<Arc<ServerTls>>,
-    pub proxies: TrustedProxies,
-    pub pushes: Option<Arc<PushBudget>>,
-    pub other_protocol: Option<ProtocolHandoff>,
-}
-
 impl TransportState {
-    pub(crate) fn new(
+    pub(crate) fn of_server(service: Arc<dyn Service>, options: ServerOptions) -> Self {
+        let ServerOptions { limits, tls, proxies, pushes, other_protocol } = options;
+        let common = Self::of_client(service, limits, None);
+        Self { is_server: true, tls, proxies, pushes: Some(pushes), other_protocol, ..common }
+    }
+
+    pub(crate) fn of_client(
         service: Arc<dyn Service>,
         limits: TransportLimits,
-        side: ConnectionSide,
-    ) -> Arc<Self> {
-        let (is_server, accepts, proxied_for) = match side {
-            ConnectionSide::Server(accepts) => (true, accepts, None),
-            ConnectionSide::Client(proxied_for) => (false, AcceptOptions::default(), proxied_for),
-        };
-        let AcceptOptions { tls, proxies, pushes, other_protocol } = accepts;
-        Arc::new(Self {
+        proxied_for: Option<QuotaOwner>,
+    ) -> Self {
+        Self {
             blocking: BlockingPool::new(limits.blocking_threads_max, limits.blocking_waiting_max),
             service,
             limits,
             metrics: Arc::default(),
-            is_server,
+            is_server: false,
             proxied_for,
-            tls,
-            proxies,
-            pushes,
-            other_protocol,
+            tls: None,
+            proxies: TrustedProxies::default(),
+            pushes: None,
+            other_protocol: None,
             preamble_warned: AtomicBool::new(false),
             handshakes: AtomicUsize::new(0),
             stage: AtomicU8::new(ShutdownStage::Running as u8),
@@ -104,7 +90,7 @@ impl TransportState {
             all_gone: Notify::new(),
             started: Instant::now(),
             refused: Mutex::default(),
-        })
+        }
     }
 
     /// Milliseconds since the start, plus 1, because 0 stands for "never".
