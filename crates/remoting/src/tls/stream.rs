@@ -74,16 +74,9 @@ impl AsyncWrite for PrefixedStream {
     }
 }
 
-/// The two ends of a connection.
-#[derive(Clone, Copy)]
-struct ConnectionAddrs {
-    local: Option<SocketAddr>,
-}
-
 /// The bytes of a connection, after decryption if it uses TLS.
 pub struct MaybeTlsStream {
     kind: StreamKind,
-    ends: ConnectionAddrs,
 }
 
 enum StreamKind {
@@ -97,20 +90,17 @@ enum StreamKind {
 
 impl MaybeTlsStream {
     pub fn plain(socket: TcpStream) -> Self {
-        let ends = ConnectionAddrs { local: socket.local_addr().ok() };
-        Self { kind: StreamKind::Plain(socket), ends }
+        Self { kind: StreamKind::Plain(socket) }
     }
 
     pub(crate) fn tls(stream: TlsStream<PrefixedStream>) -> Self {
-        let ends = ConnectionAddrs { local: stream.get_ref().0.socket.local_addr().ok() };
-        Self { kind: StreamKind::Tls(Box::new(stream)), ends }
+        Self { kind: StreamKind::Tls(Box::new(stream)) }
     }
 
     /// Accepts a TLS connection whose first bytes, `before`, were already read.
     pub(crate) fn accept(socket: TcpStream, before: Bytes, config: Arc<ServerConfig>) -> Self {
-        let ends = ConnectionAddrs { local: socket.local_addr().ok() };
         let accept = TlsAcceptor::from(config).accept(PrefixedStream { before, socket });
-        Self { kind: StreamKind::Accepting(Box::new(accept)), ends }
+        Self { kind: StreamKind::Accepting(Box::new(accept)) }
     }
 
     /// Changes a plain connection to TLS. `before` was already read. Does nothing if TLS is in use.
@@ -121,8 +111,9 @@ impl MaybeTlsStream {
         };
     }
 
+    /// Fails during the TLS handshake.
     pub(crate) fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.ends.local.ok_or_else(|| io::ErrorKind::NotConnected.into())
+        self.socket().ok_or(io::ErrorKind::NotConnected)?.local_addr()
     }
 
     /// See [`keep_alive`](crate::keep_alive). Does nothing during the TLS handshake.
