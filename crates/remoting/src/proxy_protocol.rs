@@ -50,30 +50,18 @@ pub enum ProxyHeaderError {
 
 /// Looks for a preamble in the first bytes of a connection. Removes nothing.
 pub fn parse(bytes: &[u8]) -> Result<ProxyHeader, ProxyHeaderError> {
-    match bytes.first() {
-        None => Ok(ProxyHeader::Incomplete),
-        Some(b'P') => parse_v1(bytes),
-        Some(b'\r') => parse_v2(bytes),
-        Some(_) => Ok(ProxyHeader::Absent),
-    }
-}
-
-/// Returns true if `bytes` begins with `prefix`; `None` if `bytes` is too short to tell.
-fn begins_with(bytes: &[u8], prefix: &[u8]) -> Option<bool> {
-    let len = bytes.len().min(prefix.len());
-    match bytes[..len] == prefix[..len] {
-        false => Some(false),
-        true if len < prefix.len() => None,
-        true => Some(true),
+    if bytes.starts_with(V1_PREFIX) {
+        parse_v1(bytes)
+    } else if bytes.starts_with(V2_SIGNATURE) {
+        parse_v2(bytes)
+    } else if V1_PREFIX.starts_with(bytes) || V2_SIGNATURE.starts_with(bytes) {
+        Ok(ProxyHeader::Incomplete)
+    } else {
+        Ok(ProxyHeader::Absent)
     }
 }
 
 fn parse_v1(bytes: &[u8]) -> Result<ProxyHeader, ProxyHeaderError> {
-    match begins_with(bytes, V1_PREFIX) {
-        None => return Ok(ProxyHeader::Incomplete),
-        Some(false) => return Ok(ProxyHeader::Absent),
-        Some(true) => {}
-    }
     let head = &bytes[..bytes.len().min(V1_LEN_MAX)];
     let Some(end) = head.windows(2).position(|pair| pair == b"\r\n") else {
         return if head.len() == V1_LEN_MAX {
@@ -112,11 +100,6 @@ fn v1_source(line: &str) -> Option<SocketAddr> {
 }
 
 fn parse_v2(bytes: &[u8]) -> Result<ProxyHeader, ProxyHeaderError> {
-    match begins_with(bytes, V2_SIGNATURE) {
-        None => return Ok(ProxyHeader::Incomplete),
-        Some(false) => return Ok(ProxyHeader::Absent),
-        Some(true) => {}
-    }
     let Some(head) = bytes.get(V2_SIGNATURE.len()..V2_HEAD_LEN) else {
         return Ok(ProxyHeader::Incomplete);
     };
@@ -147,14 +130,10 @@ fn parse_v2(bytes: &[u8]) -> Result<ProxyHeader, ProxyHeaderError> {
 /// `need` tells the address family. The source address comes first, then the destination, then both
 /// ports.
 fn v2_source(need: usize, rest: &[u8]) -> Option<SocketAddr> {
-    let ip_len = match need {
-        V2_ADDRESSES_V4_LEN => 4,
-        V2_ADDRESSES_V6_LEN => 16,
+    let (ip, ip_len) = match need {
+        V2_ADDRESSES_V4_LEN => (IpAddr::V4(Ipv4Addr::from(*rest.first_chunk::<4>()?)), 4),
+        V2_ADDRESSES_V6_LEN => (IpAddr::V6(Ipv6Addr::from(*rest.first_chunk::<16>()?)), 16),
         _ => return None,
-    };
-    let ip = match ip_len {
-        4 => IpAddr::V4(Ipv4Addr::from(*rest.first_chunk::<4>()?)),
-        _ => IpAddr::V6(Ipv6Addr::from(*rest.first_chunk::<16>()?)),
     };
     let port = rest.get(2 * ip_len..)?.first_chunk::<2>()?;
     Some(SocketAddr::new(ip, u16::from_be_bytes(*port)))
