@@ -9,7 +9,6 @@
 
 mod auth_requirement;
 mod call_timeout;
-mod clock;
 mod cluster;
 mod directory;
 mod local;

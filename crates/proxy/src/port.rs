@@ -66,10 +66,8 @@ pub struct Transport {
 /// An open port for gRPC clients.
 pub struct GrpcServer {
     addr: SocketAddr,
-    endpoint: Arc<Endpoint>,
     stopping: watch::Sender<bool>,
     tasks: [JoinHandle<()>; 2],
-    connections: Arc<ConnectionTable>,
     shared: Arc<GrpcServerState>,
 }
 
@@ -172,7 +170,6 @@ impl GrpcServer {
     ) -> anyhow::Result<Self> {
         let addr = listener.local_addr()?;
         let (stopping, stops) = watch::channel(false);
-        let connections = ConnectionTable::new(transport.budget, transport.pools.clone());
         let shared = Arc::new(GrpcServerState {
             endpoint: endpoint.clone(),
             services: ServiceRouter::new(endpoint.clone()).await,
@@ -180,10 +177,10 @@ impl GrpcServer {
             proxies: transport.proxies.clone(),
             budget: transport.budget,
             stopping: stops,
-            connections: connections.clone(),
+            connections: ConnectionTable::new(transport.budget, transport.pools.clone()),
         });
         let ticking = tokio::spawn({
-            let (endpoint, connections) = (endpoint.clone(), connections.clone());
+            let connections = shared.connections.clone();
             async move {
                 loop {
                     sleep(TICK_INTERVAL).await;
@@ -193,7 +190,7 @@ impl GrpcServer {
             }
         });
         let tasks = [tokio::spawn(accept(listener, shared.clone())), ticking];
-        Ok(Self { addr, endpoint, stopping, tasks, connections, shared })
+        Ok(Self { addr, stopping, tasks, shared })
     }
 
     /// Serves gRPC clients that have connected to a port of the remoting protocol.
@@ -224,52 +221,50 @@ impl GrpcServer {
     }
 
     pub fn metrics(&self) -> GrpcServerMetrics {
-        GrpcServerMetrics { endpoint: self.endpoint.clone(), connections: self.connections.clone() }
+        GrpcServerMetrics(self.shared.clone())
     }
 
     /// Ends the port: calls under way are answered, then connections are closed.
     pub async fn stop(self) {
         self.tasks.iter().for_each(JoinHandle::abort);
-        self.endpoint.stop();
+        let GrpcServerState { endpoint, connections, .. } = &*self.shared;
+        endpoint.stop();
         self.stopping.send_replace(true);
         let all_closed = || async {
-            while self.connections.count() > 0 {
+            while connections.count() > 0 {
                 sleep(POLL_INTERVAL).await;
             }
         };
         if timeout(DRAIN_TIMEOUT, all_closed()).await.is_err() {
-            tracing::info!(connections = self.connections.count(), "gRPC connections cut off");
+            tracing::info!(connections = connections.count(), "gRPC connections cut off");
             // No call may be answered later, because the broker now saves its tables for the last time.
-            self.connections.close_all();
+            connections.close_all();
             all_closed().await;
         }
     }
 }
 
 /// Reads the counters of a [`GrpcServer`].
-pub struct GrpcServerMetrics {
-    endpoint: Arc<Endpoint>,
-    connections: Arc<ConnectionTable>,
-}
+pub struct GrpcServerMetrics(Arc<GrpcServerState>);
 
 impl GrpcServerMetrics {
     /// The calls that were answered.
     pub fn calls(&self) -> &CallMetrics {
-        &self.endpoint.calls
+        &self.0.endpoint.calls
     }
 
     /// How many clients there are, and how many of them have a telemetry stream.
     pub fn clients(&self) -> [usize; 2] {
-        self.endpoint.clients()
+        self.0.endpoint.clients()
     }
 
     pub fn connections(&self) -> usize {
-        self.connections.count()
+        self.0.connections.count()
     }
 
     /// The number of calls that have not ended, and the bytes that are held for clients.
     pub fn in_use(&self) -> (u64, u64) {
-        self.connections.in_use()
+        self.0.connections.in_use()
     }
 }
 

@@ -1,7 +1,6 @@
 //! The [`GrpcRuntime`] of the gRPC endpoint, on the node's [`Runtime`].
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use skua_grpc::GrpcRuntime;
 use skua_node::Runtime;
@@ -17,7 +16,8 @@ pub(crate) struct EndpointRuntime {
     runtime: Runtime,
     threads: Arc<Semaphore>,
     places_for_messages: Arc<Semaphore>,
-    waiting: Arc<AtomicUsize>,
+    /// Each blocking call that waits or runs has a clone.
+    waiting: Arc<()>,
 }
 
 impl EndpointRuntime {
@@ -51,10 +51,10 @@ impl GrpcRuntime for EndpointRuntime {
         &self,
         work: Box<dyn FnOnce() -> ServiceOutcome + Send>,
     ) -> BoxFuture<Option<ServiceOutcome>> {
-        let (threads, place) = (self.threads.clone(), WaitingCallGuard::new(&self.waiting));
+        let (threads, place) = (self.threads.clone(), self.waiting.clone());
         let runtime = self.runtime.clone();
         Box::pin(async move {
-            if place.0.load(Relaxed) > QUEUED_BLOCKING_CALLS_MAX {
+            if Arc::strong_count(&place) - 1 > QUEUED_BLOCKING_CALLS_MAX {
                 return None;
             }
             let thread = threads.acquire_owned().await.ok()?;
@@ -65,21 +65,5 @@ impl GrpcRuntime for EndpointRuntime {
             };
             runtime.spawn_blocking(work).await.ok()
         })
-    }
-}
-
-/// A waiting call, counted.
-struct WaitingCallGuard(Arc<AtomicUsize>);
-
-impl WaitingCallGuard {
-    fn new(open: &Arc<AtomicUsize>) -> Self {
-        open.fetch_add(1, Relaxed);
-        Self(open.clone())
-    }
-}
-
-impl Drop for WaitingCallGuard {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Relaxed);
     }
 }

@@ -32,7 +32,7 @@ pub use client::{
 pub use dial::{DEAD_PEER_TIMEOUT, DialError, dial, keep_alive};
 pub(crate) use limits::PROGRESS_BYTES;
 pub use limits::TransportLimits;
-pub use link::canonical;
+pub use link::{canonical, wall_clock};
 pub use listener::{BindError, BindOptions, Listener, Server, ServerOptions, StopReport};
 pub use metrics::{RemotingMetrics, RequestMetricKey};
 pub use other_protocol::{HandoffConnection, ProtocolHandoff};

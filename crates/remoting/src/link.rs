@@ -404,7 +404,8 @@ pub fn canonical(addr: SocketAddr) -> SocketAddr {
     SocketAddr::new(addr.ip().to_canonical(), addr.port())
 }
 
-pub(crate) fn wall_clock() -> Millis {
+/// The time of the wall clock, for the ports of a server.
+pub fn wall_clock() -> Millis {
     let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     Millis(since_epoch.map_or(0, |since| since.as_millis() as i64))
 }

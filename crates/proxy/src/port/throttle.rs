@@ -3,10 +3,10 @@
 use skua_acl::ThrottleDecision;
 use skua_grpc::proto::Code;
 use skua_grpc::{AdmittedCall, ConnectionAddrs, Endpoint, GrpcError};
+use skua_remoting::wall_clock;
 use tokio::time::sleep;
 
 use super::memory::Connection;
-use crate::clock;
 
 /// Checks the signature of a call when its turn comes.
 pub(crate) async fn admit(
@@ -19,7 +19,7 @@ pub(crate) async fn admit(
     let is_suspect =
         trials.is_suspect(id, from, || endpoint.user_of(call)) && endpoint.user_of(call).is_some();
     if is_suspect {
-        match trials.turn(id, from, 0, clock::now()) {
+        match trials.turn(id, from, 0, wall_clock()) {
             ThrottleDecision::Now => {}
             ThrottleDecision::After(wait) => sleep(wait.time()).await,
             ThrottleDecision::Never => {
@@ -37,7 +37,7 @@ pub(crate) async fn admit(
         }
         Err(_) => {
             if endpoint.user_of(call).is_some() {
-                trials.failed(id, from, clock::now());
+                trials.failed(id, from, wall_clock());
             }
         }
     }
