@@ -1,9 +1,9 @@
 //! Writes typed headers into [`ExtFields`], through a serde serialiser.
 //!
-//! `None` writes no field. Header types have no nested values. A nested type is refused with an
-//! error, which the first test of that type shows.
+//! `None` writes no field. A header is `()`, or a struct of texts, integers and booleans. Any other
+//! type is refused with an error, which the first test of that type shows.
 
-use serde::ser::{self, Impossible, Serialize, SerializeMap, SerializeStruct};
+use serde::ser::{self, Impossible, Serialize, SerializeStruct};
 
 use super::fields::{ExtFields, TextSpan};
 
@@ -21,7 +21,7 @@ impl<T: Serialize> ToFields for T {
     }
 }
 
-/// The header type has nested values.
+/// The header type has nested values, or other values that no header has.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 struct NestedValueError(String);
@@ -37,12 +37,6 @@ fn not_flat<T>(kind: &str) -> Result<T, NestedValueError> {
 }
 
 struct FieldsWriter<'a>(&'a mut ExtFields);
-
-struct MapWriter<'a> {
-    fields: &'a mut ExtFields,
-    /// The position where the name starts.
-    name: usize,
-}
 
 impl ExtFields {
     /// Writes the value of a field. Its name is already at the end of `own` and starts at `name`.
@@ -76,7 +70,16 @@ macro_rules! refuse_compound {
         type SerializeTuple = Impossible<Self::Ok, NestedValueError>;
         type SerializeTupleStruct = Impossible<Self::Ok, NestedValueError>;
         type SerializeTupleVariant = Impossible<Self::Ok, NestedValueError>;
+        type SerializeMap = Impossible<Self::Ok, NestedValueError>;
         type SerializeStructVariant = Impossible<Self::Ok, NestedValueError>;
+
+        fn serialize_newtype_struct<T: ?Sized + Serialize>(
+            self,
+            _: &'static str,
+            _: &T,
+        ) -> Result<Self::Ok, NestedValueError> {
+            not_flat("newtype that is not transparent")
+        }
 
         fn serialize_newtype_variant<T: ?Sized + Serialize>(
             self,
@@ -114,6 +117,10 @@ macro_rules! refuse_compound {
             not_flat("variant with values")
         }
 
+        fn serialize_map(self, _: Option<usize>) -> Result<Self::SerializeMap, NestedValueError> {
+            not_flat("map")
+        }
+
         fn serialize_struct_variant(
             self,
             _: &'static str,
@@ -126,10 +133,9 @@ macro_rules! refuse_compound {
     };
 }
 
-impl<'a> ser::Serializer for FieldsWriter<'a> {
+impl ser::Serializer for FieldsWriter<'_> {
     type Ok = ();
     type Error = NestedValueError;
-    type SerializeMap = MapWriter<'a>;
     type SerializeStruct = Self;
 
     refuse_compound!();
@@ -137,7 +143,7 @@ impl<'a> ser::Serializer for FieldsWriter<'a> {
         serialize_bool(bool); serialize_i8(i8); serialize_i16(i16); serialize_i32(i32);
         serialize_i64(i64); serialize_u8(u8); serialize_u16(u16); serialize_u32(u32);
         serialize_u64(u64); serialize_f32(f32); serialize_f64(f64); serialize_char(char);
-        serialize_str(&str); serialize_bytes(&[u8]);
+        serialize_str(&str); serialize_bytes(&[u8]); serialize_unit_struct(&'static str);
         serialize_unit_variant(&'static str, u32, &'static str);
     }
 
@@ -151,23 +157,6 @@ impl<'a> ser::Serializer for FieldsWriter<'a> {
 
     fn serialize_unit(self) -> Result<(), NestedValueError> {
         Ok(())
-    }
-
-    fn serialize_unit_struct(self, _: &'static str) -> Result<(), NestedValueError> {
-        Ok(())
-    }
-
-    fn serialize_newtype_struct<T: ?Sized + Serialize>(
-        self,
-        _: &'static str,
-        value: &T,
-    ) -> Result<(), NestedValueError> {
-        value.serialize(self)
-    }
-
-    fn serialize_map(self, len: Option<usize>) -> Result<MapWriter<'a>, NestedValueError> {
-        self.0.spans.reserve(len.unwrap_or(0));
-        Ok(MapWriter { fields: self.0, name: 0 })
     }
 
     fn serialize_struct(self, _: &'static str, len: usize) -> Result<Self, NestedValueError> {
@@ -192,27 +181,6 @@ impl SerializeStruct for FieldsWriter<'_> {
         let at = self.0.own.len();
         self.0.own.push_str(name);
         self.0.finish(at, value)
-    }
-
-    fn end(self) -> Result<(), NestedValueError> {
-        Ok(())
-    }
-}
-
-impl SerializeMap for MapWriter<'_> {
-    type Ok = ();
-    type Error = NestedValueError;
-
-    fn serialize_key<T: ?Sized + Serialize>(&mut self, key: &T) -> Result<(), NestedValueError> {
-        self.name = self.fields.own.len();
-        key.serialize(FieldSerializer(&mut self.fields.own)).map(drop)
-    }
-
-    fn serialize_value<T: ?Sized + Serialize>(
-        &mut self,
-        value: &T,
-    ) -> Result<(), NestedValueError> {
-        self.fields.finish(self.name, value)
     }
 
     fn end(self) -> Result<(), NestedValueError> {
@@ -245,11 +213,14 @@ impl FieldSerializer<'_> {
 impl ser::Serializer for FieldSerializer<'_> {
     type Ok = bool;
     type Error = NestedValueError;
-    type SerializeMap = Impossible<Self::Ok, NestedValueError>;
     type SerializeStruct = Impossible<Self::Ok, NestedValueError>;
 
     refuse_compound!();
-    refuse! { serialize_bytes(&[u8]); }
+    refuse! {
+        serialize_f32(f32); serialize_f64(f64); serialize_char(char); serialize_bytes(&[u8]);
+        serialize_unit(); serialize_unit_struct(&'static str);
+        serialize_unit_variant(&'static str, u32, &'static str);
+    }
 
     integers! {
         serialize_i8 i8, serialize_i16 i16, serialize_i32 i32, serialize_i64 i64,
@@ -259,18 +230,6 @@ impl ser::Serializer for FieldSerializer<'_> {
     #[inline]
     fn serialize_bool(self, value: bool) -> Result<Self::Ok, NestedValueError> {
         self.write(if value { "true" } else { "false" })
-    }
-
-    fn serialize_f32(self, value: f32) -> Result<Self::Ok, NestedValueError> {
-        self.write(&value.to_string())
-    }
-
-    fn serialize_f64(self, value: f64) -> Result<Self::Ok, NestedValueError> {
-        self.write(&value.to_string())
-    }
-
-    fn serialize_char(self, value: char) -> Result<Self::Ok, NestedValueError> {
-        self.write(&value.to_string())
     }
 
     #[inline]
@@ -288,35 +247,6 @@ impl ser::Serializer for FieldSerializer<'_> {
         value: &T,
     ) -> Result<Self::Ok, NestedValueError> {
         value.serialize(self)
-    }
-
-    fn serialize_unit(self) -> Result<Self::Ok, NestedValueError> {
-        Ok(false)
-    }
-
-    fn serialize_unit_struct(self, _: &'static str) -> Result<Self::Ok, NestedValueError> {
-        Ok(false)
-    }
-
-    fn serialize_unit_variant(
-        self,
-        _: &'static str,
-        _: u32,
-        variant: &'static str,
-    ) -> Result<Self::Ok, NestedValueError> {
-        self.write(variant)
-    }
-
-    fn serialize_newtype_struct<T: ?Sized + Serialize>(
-        self,
-        _: &'static str,
-        value: &T,
-    ) -> Result<Self::Ok, NestedValueError> {
-        value.serialize(self)
-    }
-
-    fn serialize_map(self, _: Option<usize>) -> Result<Self::SerializeMap, NestedValueError> {
-        not_flat("map")
     }
 
     fn serialize_struct(
