@@ -48,17 +48,7 @@ impl Command {
     }
 
     pub fn raw_request(code: RequestCode, fields: ExtFields) -> Self {
-        Self {
-            code: code as i32,
-            language: LANGUAGE,
-            version: VERSION,
-            opaque: 0,
-            flag: 0,
-            remark: None,
-            fields,
-            body: Bytes::new(),
-            codec: HeaderCodec::Json,
-        }
+        Self { code: code as i32, flag: 0, fields, ..Self::success() }
     }
 
     /// A response without header fields; the sender copies `opaque` from the request.

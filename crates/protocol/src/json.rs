@@ -87,12 +87,6 @@ where
 #[derive(Debug)]
 pub(crate) struct ObjectWriter(Vec<u8>);
 
-impl Default for ObjectWriter {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
 impl ObjectWriter {
     pub(crate) fn new() -> Self {
         Self(b"{".to_vec())

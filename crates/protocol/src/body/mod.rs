@@ -50,30 +50,17 @@ macro_rules! text_enum {
         $(#[$meta:meta])*
         pub enum $name:ident { $($(#[$doc:meta])* $variant:ident = $text:literal,)+ }
     ) => {
-        $(#[$meta])*
-        #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        pub enum $name { $($(#[$doc])* $variant,)+ }
+        crate::named! {
+            $(#[$meta])*
+            #[derive(Default, PartialOrd, Ord, Hash)]
+            $name { $($(#[$doc])* $variant = $text,)+ }
+        }
 
         impl $name {
-            /// Java's name of the constant.
-            pub fn name(self) -> &'static str {
-                match self {
-                    $(Self::$variant => $text,)+
-                }
-            }
-
             /// The constant at this position of Java's declaration. The C++ client writes the
             /// position.
             pub fn from_ordinal(ordinal: usize) -> Option<Self> {
                 [$(Self::$variant),+].get(ordinal).copied()
-            }
-
-            /// The constant with this name, in upper or lower case.
-            pub fn from_name(name: &str) -> Option<Self> {
-                $(if name.eq_ignore_ascii_case($text) {
-                    return Some(Self::$variant);
-                })+
-                None
             }
         }
 
