@@ -25,7 +25,9 @@ use crate::client::{Caller, Client, ClientMemory, InFlightMessage, SignedUser};
 use crate::error::GrpcError;
 use crate::handle::ReceiptHandle;
 use crate::message::{MessageLimits, full_name};
-use crate::metadata_cache::{GroupMetadata, MetadataCache, TopicMetadata};
+use crate::metadata_cache::{
+    GROUP_CACHE_TTL_MS, GroupMetadata, MetadataCache, TOPIC_CACHE_TTL_MS, TopicMetadata,
+};
 use crate::proto::{Code, Endpoints, MessageQueue, Resource};
 use crate::runtime::{GrpcRuntime, finish};
 
@@ -97,7 +99,8 @@ pub struct Endpoint {
     pub(crate) gate: Option<Arc<dyn GrpcAuthorizer>>,
     pub(crate) options: EndpointOptions,
     system_topics: SystemTopics,
-    facts: MetadataCache,
+    topics: MetadataCache<TopicMetadata>,
+    groups: MetadataCache<GroupMetadata>,
     clients: RwLock<HashMap<ClientKey, Arc<Client>>>,
     client_memory: ClientMemory,
     /// Clients that made room for others, and have to be ended.
@@ -132,7 +135,8 @@ impl Endpoint {
             runtime,
             gate,
             options,
-            facts: MetadataCache::default(),
+            topics: MetadataCache::new(TOPIC_CACHE_TTL_MS),
+            groups: MetadataCache::new(GROUP_CACHE_TTL_MS),
             clients: RwLock::default(),
             forgotten: Mutex::default(),
             renewals: Mutex::default(),
@@ -358,7 +362,7 @@ impl Endpoint {
         needs: RequiredTopicInfo,
         now: Millis,
     ) -> Result<Arc<TopicMetadata>, GrpcError> {
-        match self.facts.topic(&client.user(), name, now) {
+        match self.topics.get(&client.user(), name, now) {
             Some((topic, false)) => Ok(topic),
             // The box keeps the state of a usual call small.
             old => Box::pin(self.find_topic(client, name, needs, old.map(|(it, _)| it))).await,
@@ -378,7 +382,7 @@ impl Endpoint {
         let of_any_type = self.options.message.allows_any_type;
         match self.brokers.topic(name, self.identify(client, question), needs, of_any_type).await {
             Ok(Some(found)) if found.attributes.is_none() => Ok(Arc::new(TopicMetadata::of(found))),
-            Ok(Some(found)) => Ok(self.facts.keep_topic(user, name, TopicMetadata::of(found), now)),
+            Ok(Some(found)) => Ok(self.topics.keep(user, name, TopicMetadata::of(found), now)),
             Ok(None) => Err(self.no_topic(name)),
             Err(answer) => {
                 let refusal =
@@ -412,7 +416,7 @@ impl Endpoint {
         name: &str,
     ) -> Result<Arc<GroupMetadata>, GrpcError> {
         let (now, user) = (self.runtime.now(), client.user());
-        let known = match self.facts.group(&user, name, now) {
+        let known = match self.groups.get(&user, name, now) {
             Some((group, false)) => return Ok(group),
             old => old,
         };
@@ -427,7 +431,7 @@ impl Endpoint {
         }
         let config = json::from_slice(&answer.body)
             .map_err(|error| GrpcError::new(Code::InternalServerError, error.to_string()))?;
-        Ok(self.facts.keep_group(user, name, GroupMetadata::of(&config), now))
+        Ok(self.groups.keep(user, name, GroupMetadata::of(&config), now))
     }
 }
 

@@ -2,9 +2,10 @@
 //! are kept for a short time.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 
 use skua_protocol::Millis;
+use skua_protocol::attributes::LITE_BIND_TOPIC_ATTRIBUTE;
 use skua_protocol::body::{GroupRetryPolicyType, SubscriptionGroupConfig};
 use skua_protocol::names::MESSAGE_TYPE;
 use skua_protocol::sync::lock;
@@ -15,9 +16,9 @@ use crate::proto::retry_policy::Strategy;
 use crate::proto::{CustomizedBackoff, ExponentialBackoff, MessageType};
 
 /// How long a topic is taken to be as it was.
-const TOPIC_CACHE_TTL_MS: i64 = 1_000;
+pub(crate) const TOPIC_CACHE_TTL_MS: i64 = 1_000;
 /// How long a group is taken to be as it was.
-const GROUP_CACHE_TTL_MS: i64 = 5_000;
+pub(crate) const GROUP_CACHE_TTL_MS: i64 = 5_000;
 /// A topic or group that was not looked at for this long may have changed much.
 const STALE_AFTER_MS: i64 = 60_000;
 /// Topics and groups kept; then all are forgotten.
@@ -26,8 +27,6 @@ const CACHE_ENTRIES_MAX: usize = 10_000;
 /// The user for whom something is kept, because others may have no right to know it.
 type User = Option<Arc<str>>;
 
-/// The group attribute that names the topic whose lite topics the group consumes.
-const LITE_BIND_TOPIC_ATTRIBUTE: &str = "lite.bind.topic";
 /// The group attribute that limits the lite topics of one client, and its default.
 const LITE_QUOTA_ATTRIBUTE: &str = "lite.sub.client.quota";
 const LITE_QUOTA_DEFAULT: i32 = 2000;
@@ -149,87 +148,35 @@ fn is_to_renew(at: &mut Millis, age_ms: i64, now: Millis) -> bool {
     true
 }
 
-#[derive(Default)]
-pub(crate) struct MetadataCache {
-    kept: Mutex<CachedMetadata>,
+/// Entries by name, each with its time.
+type Entries<T> = HashMap<String, (Millis, Arc<T>)>;
+
+/// Topics or groups, by user and name.
+pub(crate) struct MetadataCache<T> {
+    ttl_ms: i64,
+    by_user: Mutex<BTreeMap<User, Entries<T>>>,
 }
 
-/// By user and name.
-struct PerUserCache<T>(BTreeMap<User, HashMap<String, (Millis, Arc<T>)>>);
-
-impl<T> Default for PerUserCache<T> {
-    fn default() -> Self {
-        Self(BTreeMap::new())
-    }
-}
-
-impl<T> PerUserCache<T> {
-    fn get(&mut self, user: &User, name: &str, age_ms: i64, now: Millis) -> Option<(Arc<T>, bool)> {
-        let (at, kept) = self.0.get_mut(user)?.get_mut(name)?;
-        Some((kept.clone(), is_to_renew(at, age_ms, now)))
+impl<T> MetadataCache<T> {
+    pub(crate) fn new(ttl_ms: i64) -> Self {
+        Self { ttl_ms, by_user: Mutex::default() }
     }
 
-    fn keep(&mut self, user: User, name: &str, new: Arc<T>, now: Millis) {
-        if self.0.values().map(HashMap::len).sum::<usize>() >= CACHE_ENTRIES_MAX {
-            self.0.clear();
+    /// The entry, and true if the caller has to look whether it has changed.
+    pub(crate) fn get(&self, user: &User, name: &str, now: Millis) -> Option<(Arc<T>, bool)> {
+        let mut by_user = lock(&self.by_user);
+        let (at, kept) = by_user.get_mut(user)?.get_mut(name)?;
+        Some((kept.clone(), is_to_renew(at, self.ttl_ms, now)))
+    }
+
+    pub(crate) fn keep(&self, user: User, name: &str, new: T, now: Millis) -> Arc<T> {
+        let new = Arc::new(new);
+        let mut by_user = lock(&self.by_user);
+        if by_user.values().map(HashMap::len).sum::<usize>() >= CACHE_ENTRIES_MAX {
+            by_user.clear();
         }
-        self.0.entry(user).or_default().insert(name.to_owned(), (now, new));
-    }
-}
-
-#[derive(Default)]
-struct CachedMetadata {
-    topics: PerUserCache<TopicMetadata>,
-    groups: PerUserCache<GroupMetadata>,
-}
-
-impl MetadataCache {
-    fn kept(&self) -> MutexGuard<'_, CachedMetadata> {
-        lock(&self.kept)
-    }
-
-    /// The topic, and true if the caller has to look whether it has changed.
-    pub(crate) fn topic(
-        &self,
-        user: &User,
-        name: &str,
-        now: Millis,
-    ) -> Option<(Arc<TopicMetadata>, bool)> {
-        self.kept().topics.get(user, name, TOPIC_CACHE_TTL_MS, now)
-    }
-
-    pub(crate) fn keep_topic(
-        &self,
-        user: User,
-        name: &str,
-        topic: TopicMetadata,
-        now: Millis,
-    ) -> Arc<TopicMetadata> {
-        let topic = Arc::new(topic);
-        self.kept().topics.keep(user, name, topic.clone(), now);
-        topic
-    }
-
-    /// The group, and true if the caller has to look whether it has changed.
-    pub(crate) fn group(
-        &self,
-        user: &User,
-        name: &str,
-        now: Millis,
-    ) -> Option<(Arc<GroupMetadata>, bool)> {
-        self.kept().groups.get(user, name, GROUP_CACHE_TTL_MS, now)
-    }
-
-    pub(crate) fn keep_group(
-        &self,
-        user: User,
-        name: &str,
-        group: GroupMetadata,
-        now: Millis,
-    ) -> Arc<GroupMetadata> {
-        let group = Arc::new(group);
-        self.kept().groups.keep(user, name, group.clone(), now);
-        group
+        by_user.entry(user).or_default().insert(name.to_owned(), (now, new.clone()));
+        new
     }
 }
 
