@@ -177,8 +177,7 @@ impl Endpoint {
         let first = &request.receipt_handle;
         let in_flight = self.received(&client, (&topic, &group), first, request.lite_topic).await?;
         let back = send_back(&in_flight, request.message_id)?;
-        let answer = self.call(caller, &client, at(&in_flight), Command::request(&back)).await?;
-        GrpcError::check(&answer)?;
+        self.answer_to(caller, &client, at(&in_flight), &back).await?;
         let answer =
             self.call(caller, &client, at(&in_flight), Command::request(&ack(&in_flight))).await?;
         check_ack(&answer)?;

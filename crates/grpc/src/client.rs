@@ -167,7 +167,7 @@ struct ClientState {
     in_flight: HashMap<Box<str>, InFlightMessage>,
     unconfirmed: UnconfirmedResponses,
     /// Its shares of the [`ClientMemory`]. The first one has the bytes of its settings.
-    settings_share: Option<(QuotaPermit, u64)>,
+    settings_share: Option<QuotaPermit>,
     in_flight_share: Option<QuotaPermit>,
     was_out_of_memory: bool,
     /// A receive of the client may still wait, but it must not take messages.
@@ -254,7 +254,7 @@ impl Client {
         let len = (settings.encoded_len()
             + TOPIC_OVERHEAD_BYTES * message::topics_of(settings).len()) as u64;
         let (holder, limit) = (self.holder_of(state), self.memory.half);
-        let before = state.settings_share.as_ref().map_or(0, |(_, before)| *before);
+        let before = state.settings_share.as_ref().map_or(0, QuotaPermit::amount);
         if !self.memory.settings.has_room(limit, &holder, len.saturating_sub(before)) {
             let text = format!(
                 "the clients of {holder} use their share of the {limit} bytes for settings; use \
@@ -262,7 +262,7 @@ impl Client {
             );
             return Err(GrpcError::new(Code::TooManyRequests, text));
         }
-        state.settings_share = Some((self.memory.settings.take(holder, len), len));
+        state.settings_share = Some(self.memory.settings.take(holder, len));
         Ok(())
     }
 
@@ -281,7 +281,7 @@ impl Client {
 
     /// The bytes that its settings need.
     pub(crate) fn settings_len(&self) -> usize {
-        self.state().settings_share.as_ref().map_or(0, |(_, len)| *len as usize)
+        self.state().settings_share.as_ref().map_or(0, |share| share.amount() as usize)
     }
 
     /// Notes settings for the next heartbeat, if the client has sent none.

@@ -12,7 +12,7 @@ use skua_protocol::pushes::PushBudget;
 use skua_protocol::quota::keeping;
 use skua_protocol::request::{
     ChangeMessageInvisibleTime, ChangeMessageInvisibleTimeResponse, GetSubscriptionGroupConfig,
-    GetTopicConfig, PopMessage,
+    GetTopicConfig, PopMessage, Request,
 };
 use skua_protocol::service::{BoxFuture, Peer, ServiceOutcome};
 use skua_protocol::{Command, Millis, json};
@@ -257,6 +257,19 @@ impl Endpoint {
         Ok(self.finish(outcome).await)
     }
 
+    /// Like [`call`](Self::call), with typed headers. Any response code except SUCCESS is an error.
+    pub(crate) async fn answer_to<R: Request>(
+        &self,
+        caller: &Caller,
+        client: &Arc<Client>,
+        to: Destination<'_>,
+        request: &R,
+    ) -> Result<R::Response, GrpcError> {
+        let answer = self.call(caller, client, to, Command::request(request)).await?;
+        GrpcError::check(&answer)?;
+        answer.header().map_err(GrpcError::internal)
+    }
+
     /// Sends a request to each of these brokers at the same time. Counts its body, which the endpoint has built.
     pub(crate) async fn call_each(
         &self,
@@ -429,8 +442,7 @@ impl Endpoint {
                 _ => Err(refusal),
             };
         }
-        let config = json::from_slice(&answer.body)
-            .map_err(|error| GrpcError::new(Code::InternalServerError, error.to_string()))?;
+        let config = json::from_slice(&answer.body).map_err(GrpcError::internal)?;
         Ok(self.groups.keep(user, name, GroupMetadata::of(&config), now))
     }
 }
@@ -472,9 +484,8 @@ pub(crate) fn changed_handle(
     answer: &Command,
 ) -> Result<ReceiptHandle, GrpcError> {
     GrpcError::check(answer)?;
-    let header: ChangeMessageInvisibleTimeResponse = answer
-        .header()
-        .map_err(|error| GrpcError::new(Code::InternalServerError, error.to_string()))?;
+    let header: ChangeMessageInvisibleTimeResponse =
+        answer.header().map_err(GrpcError::internal)?;
     Ok(ReceiptHandle {
         start: before.offset,
         pop_time: header.pop_time,

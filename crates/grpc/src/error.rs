@@ -19,6 +19,11 @@ impl GrpcError {
         Self { code, message: message.into() }
     }
 
+    /// The error for an answer of a broker that cannot be read or used.
+    pub(crate) fn internal(cause: impl ToString) -> Self {
+        Self::new(Code::InternalServerError, cause.to_string())
+    }
+
     /// Returns the client's error for the broker's answer, or `Ok` if the request was served.
     pub fn check(answer: &Command) -> Result<(), Self> {
         match code_of(answer.code) {

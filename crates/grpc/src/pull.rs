@@ -5,15 +5,13 @@ use std::sync::Arc;
 
 use skua_protocol::record::Message as Stored;
 use skua_protocol::request::{
-    GetMaxOffset, GetMaxOffsetResponse, GetMinOffset, GetMinOffsetResponse, PULL_SUBSCRIPTION,
-    PULL_SUSPEND, PullMessage, PullMessageResponse, QueryConsumerOffset,
-    QueryConsumerOffsetResponse, Request, SearchOffsetByTimestamp, SearchOffsetByTimestampResponse,
-    UpdateConsumerOffset,
+    GetMaxOffset, GetMinOffset, PULL_SUBSCRIPTION, PULL_SUSPEND, PullMessage, PullMessageResponse,
+    QueryConsumerOffset, SearchOffsetByTimestamp, UpdateConsumerOffset,
 };
 use skua_protocol::{Command, ResponseCode, TopicQueue};
 
 use crate::brokers::Destination;
-use crate::client::{Caller, Client};
+use crate::client::Caller;
 use crate::decompress::MessageStream;
 use crate::endpoint::Endpoint;
 use crate::error::{GrpcError, ok};
@@ -48,20 +46,6 @@ impl Endpoint {
         }
     }
 
-    async fn answer_to<R: Request>(
-        &self,
-        caller: &Caller,
-        client: &Arc<Client>,
-        to: Destination<'_>,
-        request: &R,
-    ) -> Result<R::Response, GrpcError> {
-        let answer = self.call(caller, client, to, Command::request(request)).await?;
-        GrpcError::check(&answer)?;
-        answer
-            .header()
-            .map_err(|error| GrpcError::new(Code::InternalServerError, error.to_string()))
-    }
-
     /// Messages from an offset on: status, messages, and the offset to go on from. Also returns how many
     /// bytes they have, and the code of the status.
     pub(crate) async fn pull(
@@ -93,28 +77,27 @@ impl Endpoint {
         let answer = self.call(caller, &client, to, Command::request(&pull)).await?;
         self.check_after_wait(caller, &pull.topic, &pull.consumer_group)?;
         let code = ResponseCode::from_i32(answer.code);
-        let status = match code {
-            Some(ResponseCode::Success) => ok(),
-            Some(
-                ResponseCode::PullNotFound
-                | ResponseCode::PullRetryImmediately
-                | ResponseCode::PullOffsetMoved,
-            ) => GrpcError::check(&answer).err().map_or_else(ok, Into::into),
-            _ => {
-                GrpcError::check(&answer)?;
-                ok()
-            }
+        let status = match (GrpcError::check(&answer), code) {
+            (Ok(()), _) => ok(),
+            (
+                Err(no_messages),
+                Some(
+                    ResponseCode::PullNotFound
+                    | ResponseCode::PullRetryImmediately
+                    | ResponseCode::PullOffsetMoved,
+                ),
+            ) => no_messages.into(),
+            (Err(refusal), _) => return Err(refusal),
         };
-        let broken = |cause: String| GrpcError::new(Code::InternalServerError, cause);
-        let header: PullMessageResponse = answer.header().map_err(|e| broken(e.to_string()))?;
+        let header: PullMessageResponse = answer.header().map_err(GrpcError::internal)?;
         if code == Some(ResponseCode::PullRetryImmediately)
             && header.next_begin_offset == request.offset
         {
             // The broker cannot serve this offset yet, so "message not found" would be wrong.
-            return Err(broken(status.message));
+            return Err(GrpcError::internal(status.message));
         }
         let resource = request.message_queue.and_then(|queue| queue.topic).unwrap_or_default();
-        let stored = Stored::decode_all(&answer.body).map_err(|e| broken(e.to_string()))?;
+        let stored = Stored::decode_all(&answer.body).map_err(GrpcError::internal)?;
         let messages = stored.into_iter().map(|message| (message, None)).collect();
         let pulled = |content| Pulled { content: Some(content) };
         let code = status.code;
@@ -144,8 +127,7 @@ impl Endpoint {
             queue_id,
             commit_offset: request.offset,
         };
-        let answer = self.call(caller, &client, to, Command::request(&update)).await?;
-        GrpcError::check(&answer)?;
+        self.answer_to(caller, &client, to, &update).await?;
         Ok(UpdateOffsetResponse { status: Some(ok()) })
     }
 
@@ -163,8 +145,7 @@ impl Endpoint {
             queue_id,
             set_zero_if_not_found: Some(false),
         };
-        let QueryConsumerOffsetResponse { offset } =
-            self.answer_to(caller, &client, to, &query).await?;
+        let offset = self.answer_to(caller, &client, to, &query).await?.offset;
         Ok(GetOffsetResponse { status: Some(ok()), offset })
     }
 
@@ -179,15 +160,11 @@ impl Endpoint {
         let topic = topic.into();
         let offset = match QueryOffsetPolicy::try_from(request.query_offset_policy) {
             Ok(QueryOffsetPolicy::Beginning) => {
-                let GetMinOffsetResponse { offset } =
-                    self.answer_to(caller, &client, to, &GetMinOffset { topic, queue_id }).await?;
-                offset
+                self.answer_to(caller, &client, to, &GetMinOffset { topic, queue_id }).await?.offset
             }
             Ok(QueryOffsetPolicy::End) => {
                 let end = GetMaxOffset { topic, queue_id, committed: None };
-                let GetMaxOffsetResponse { offset } =
-                    self.answer_to(caller, &client, to, &end).await?;
-                offset
+                self.answer_to(caller, &client, to, &end).await?.offset
             }
             Ok(QueryOffsetPolicy::Timestamp) => {
                 let at = request.timestamp.as_ref().ok_or_else(|| {
@@ -199,9 +176,7 @@ impl Endpoint {
                     timestamp: millis(at).0,
                     ..SearchOffsetByTimestamp::default()
                 };
-                let SearchOffsetByTimestampResponse { offset } =
-                    self.answer_to(caller, &client, to, &search).await?;
-                offset
+                self.answer_to(caller, &client, to, &search).await?.offset
             }
             Err(_) => {
                 let given = request.query_offset_policy;

@@ -252,9 +252,8 @@ impl Endpoint {
             return Ok(Vec::new());
         }
         GrpcError::check(answer)?;
-        let broken = |cause: String| GrpcError::new(Code::InternalServerError, cause);
-        let header = pop.header(answer).map_err(|e| broken(e.to_string()))?;
-        let stored = Stored::decode_all(&answer.body).map_err(|e| broken(e.to_string()))?;
+        let header = pop.header(answer).map_err(GrpcError::internal)?;
+        let stored = Stored::decode_all(&answer.body).map_err(GrpcError::internal)?;
         let starts = starts(header.start_offset_info.as_deref().unwrap_or_default());
         let counts = DeliveryCounts::of(header.order_count_info.as_deref().unwrap_or_default());
         let mut messages = Vec::with_capacity(stored.len());

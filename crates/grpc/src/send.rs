@@ -7,9 +7,7 @@ use skua_protocol::message_group::{place_of_group, queue_of_group};
 use skua_protocol::message_id::parse_offset_id;
 use skua_protocol::names::NEW_TOPIC_TYPE;
 use skua_protocol::record::{FLAG_COMPRESSED, FLAG_TRANSACTION_PREPARED};
-use skua_protocol::request::{
-    RecallMessage, RecallMessageResponse, SendMessageResponse, SendMessageV2,
-};
+use skua_protocol::request::{RecallMessage, SendMessageResponse, SendMessageV2};
 use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode};
 
@@ -180,9 +178,8 @@ impl Endpoint {
             }
             return Err(refusal);
         }
-        let header: SendMessageResponse<&str> = answer
-            .header_in_place()
-            .map_err(|error| GrpcError::new(Code::InternalServerError, error.to_string()))?;
+        let header: SendMessageResponse<&str> =
+            answer.header_in_place().map_err(GrpcError::internal)?;
         let is_half = kind_of(system) == MessageType::Transaction;
         let transaction_id = match is_half.then(|| parse_offset_id(header.msg_id)) {
             Some(Ok((_, at))) => TransactionId {
@@ -223,11 +220,7 @@ impl Endpoint {
             topic: topic.into(),
             recall_handle: request.recall_handle.into(),
         };
-        let answer = self.call(caller, &client, to, Command::request(&recall)).await?;
-        GrpcError::check(&answer)?;
-        let header: RecallMessageResponse = answer
-            .header()
-            .map_err(|error| GrpcError::new(Code::InternalServerError, error.to_string()))?;
+        let header = self.answer_to(caller, &client, to, &recall).await?;
         Ok(Recalled { status: Some(ok()), message_id: header.msg_id.into() })
     }
 }

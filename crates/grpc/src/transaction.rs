@@ -1,6 +1,5 @@
 //! EndTransaction: the producer has decided about its half message.
 
-use skua_protocol::Command;
 use skua_protocol::request::{
     EndTransaction, TRANSACTION_COMMIT, TRANSACTION_ROLLBACK, TRANSACTION_UNKNOWN,
 };
@@ -45,10 +44,7 @@ impl Endpoint {
             msg_id: Some(request.message_id.into()),
             transaction_id: Some(id.message_id.as_str().into()),
         };
-        let answer = self
-            .call(caller, &client, Destination::Named(&id.broker), Command::request(&end))
-            .await?;
-        GrpcError::check(&answer)?;
+        self.answer_to(caller, &client, Destination::Named(&id.broker), &end).await?;
         Ok(EndTransactionResponse { status: Some(ok()) })
     }
 }
