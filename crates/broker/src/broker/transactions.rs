@@ -332,13 +332,14 @@ impl TransactionContext<'_> {
                 {
                     return Ok(due);
                 }
-                self.state.round_due.clear();
                 if self.offsets_were_set() {
                     skua_coverage::warn!(
                         "consumer offsets of {TRANSACTION_GROUP} were set, so the half messages are read again"
                     );
                     self.read_again(shared, now)?;
                 }
+                // Only now, so that the round is still due after a failed read.
+                self.state.round_due.clear();
                 work::begin_round(shared, self, &rules)
             }
         };

@@ -45,7 +45,7 @@ use crate::runtime::{AcceptedConnection, Listener, Runtime, Task};
 
 const MAGIC: &[u8; 8] = b"SKUAPEER";
 const ADDRESS_LEN_MAX: usize = 255;
-/// The most bytes of a frame. The entries of one message have 4 MiB, or a single longer record.
+/// The most bytes of a frame. The entries of one message have 1 MiB, or a single longer record.
 const FRAME_LEN_MAX: usize = 64 << 20;
 /// The most brokers that may be connected here.
 const INBOUND_PEERS_MAX: usize = 32;
