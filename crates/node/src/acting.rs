@@ -79,19 +79,18 @@ async fn work(runtime: Runtime, broker: Arc<Broker>, mut stopped: oneshot::Recei
     let (mut sent, mut was_well) = (Vec::new(), true);
     while stopped.try_recv() == Err(oneshot::error::TryRecvError::Empty) {
         let acting = broker.clone();
-        let Ok(due) = runtime.spawn_blocking(move |runtime| acting.act(sent, runtime.now())).await
-        else {
-            return;
-        };
+        let act = move |runtime: &Runtime| acting.acting_slave().act(sent, runtime.now());
+        let Ok(due) = runtime.spawn_blocking(act).await else { return };
         if let (true, Err(error)) = (std::mem::replace(&mut was_well, due.is_ok()), &due) {
             skua_coverage::error!(%error, "this broker cannot act for its master");
         }
-        sent = broker.escape(due.unwrap_or_default()).await;
+        sent = broker.acting_slave().escape(due.unwrap_or_default()).await;
         if sent.is_empty() {
             runtime.sleep(POLL_INTERVAL).await;
         }
     }
-    if let Ok(Err(error)) = runtime.spawn_blocking(move |_| broker.save_escaped()).await {
+    let saved = runtime.spawn_blocking(move |_| broker.acting_slave().save_escaped());
+    if let Ok(Err(error)) = saved.await {
         skua_coverage::error!(%error, "messages that a slave has delivered may be delivered again");
     }
 }

@@ -57,7 +57,7 @@ impl ActingMasterState {
 }
 
 /// Does the due work of a dead master.
-pub(crate) struct ActingMaster<'a> {
+pub struct ActingMaster<'a> {
     pub(super) acting: &'a ActingMasterState,
     pub(super) slave_state: &'a SlaveState,
     pub(super) escaped: &'a EscapedMessages,
@@ -76,8 +76,10 @@ pub(crate) struct ActingMaster<'a> {
 }
 
 impl ActingMaster<'_> {
-    /// Saves the list of settled messages, and returns the messages that are due.
-    pub(crate) fn act(
+    /// Saves the list of settled messages, and returns the messages that are due. The caller passes
+    /// them to [`escape`](Self::escape), and that result to the next call as `sent`. Waits for the
+    /// disk. Must not run twice at the same time.
+    pub fn act(
         &self,
         sent: Vec<EscapingMessage>,
         now: Millis,
@@ -117,7 +119,7 @@ impl ActingMaster<'_> {
     }
 
     /// Makes the list of settled messages durable.
-    pub(crate) fn save_escaped(&self) -> Result<(), TransactionError> {
+    pub fn save_escaped(&self) -> Result<(), TransactionError> {
         Ok(self.escaped.save(self.store.min_physical_offset())?)
     }
 
@@ -168,27 +170,6 @@ impl Broker {
     /// Whether this slave acts for its master.
     pub(crate) fn is_acting(&self, now: Millis) -> bool {
         self.acting.is_acting(&self.slave(), now)
-    }
-
-    /// Does the due work of an acting slave, and saves the list of settled messages. The caller
-    /// passes the result to [`escape`](Self::escape), and that result to the next call as `sent`.
-    /// Waits for the disk. Must not run twice at the same time.
-    pub fn act(
-        &self,
-        sent: Vec<EscapingMessage>,
-        now: Millis,
-    ) -> Result<Vec<EscapingMessage>, TransactionError> {
-        self.acting_slave().act(sent, now)
-    }
-
-    /// Sends the result of [`act`](Self::act), and returns it for the next call.
-    pub async fn escape(&self, due: Vec<EscapingMessage>) -> Vec<EscapingMessage> {
-        self.acting_slave().escape(due).await
-    }
-
-    /// Makes the list of settled messages durable.
-    pub fn save_escaped(&self) -> Result<(), TransactionError> {
-        self.acting_slave().save_escaped()
     }
 }
 

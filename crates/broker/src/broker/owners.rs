@@ -215,7 +215,7 @@ impl Broker {
     }
 
     #[inline]
-    pub(crate) fn acting_slave(&self) -> ActingMaster<'_> {
+    pub fn acting_slave(&self) -> ActingMaster<'_> {
         ActingMaster {
             acting: &self.acting,
             slave_state: &self.slave_state,

@@ -116,7 +116,7 @@ impl EscapingMessage {
 
 impl ActingMaster<'_> {
     /// Sends the result of [`act`](Self::act), and returns it for the next call.
-    pub(super) async fn escape(&self, mut due: Vec<EscapingMessage>) -> Vec<EscapingMessage> {
+    pub async fn escape(&self, mut due: Vec<EscapingMessage>) -> Vec<EscapingMessage> {
         let mut masters = BTreeMap::new();
         for escape in &due {
             if !masters.contains_key(&escape.topic) {

@@ -85,9 +85,9 @@ impl World {
     fn act_after(&mut self, ms: i64) {
         self.slave.pass(ms);
         round(&self.slave, &[(1, OWN)]);
-        let (broker, mut sent) = (&self.slave.broker, Vec::new());
+        let (acting, mut sent) = (self.slave.broker.acting_slave(), Vec::new());
         for _ in 0..4 {
-            sent = ready(broker.escape(broker.act(sent, self.slave.now).expect("the disk works")));
+            sent = ready(acting.escape(acting.act(sent, self.slave.now).expect("the disk works")));
         }
     }
 
@@ -253,12 +253,13 @@ fn only_the_lowest_id_acts_and_a_master_waits_for_messages_on_their_way() {
     assert!(!world.slave.broker.is_acting(world.slave.now));
     world.act_after(0);
     world.slave.pass(20_000);
-    let on_its_way = world.slave.broker.act(Vec::new(), world.slave.now).expect("the disk works");
+    let on_its_way =
+        world.slave.broker.acting_slave().act(Vec::new(), world.slave.now).expect("the disk works");
     world.master.pass(20_000);
     world.master.reach("slave", &world.slave);
     assert!(!round(&world.master, &[(1, "slave")]));
     world.run_master();
-    ready(world.slave.broker.escape(on_its_way));
+    ready(world.slave.broker.acting_slave().escape(on_its_way));
     world.master_returns();
     assert_eq!([bodies(&world.other, "T"), bodies(&world.master, "T")], ["level", ""]);
 }
@@ -289,7 +290,7 @@ fn the_list_forgets_messages_that_have_left_the_log() {
         |offset| EscapeKey::popped(GroupQueue { topic: "T", group: "g", queue: 0 }, offset, 0);
     for end in [100, 200] {
         test.broker.escaped.add(key(end), PhysicalOffset(end as u64));
-        test.broker.save_escaped().expect("saved");
+        test.broker.acting_slave().save_escaped().expect("saved");
     }
     test.broker.escaped.save(PhysicalOffset(100)).expect("saved");
     let test = test.cut_power();
