@@ -29,7 +29,7 @@ use crate::peer_auth::PeerAuth;
 use crate::readiness::Readiness;
 use crate::refill::{self, StoreRequests};
 use crate::registration::{self, Registrar, RegistrationStatus};
-use crate::repair_peers::RepairPeers;
+use crate::repair_peers::{LocalBroker, RepairPeers};
 use crate::replica_set::ReplicaSet;
 use crate::replication::from_slaves::{SLAVE_CONNECT_TIMEOUT_MS, SlaveDiscovery, SlaveFacts};
 use crate::replication::pair_epoch::{OtherMaster, PeerEpochs};
@@ -37,7 +37,7 @@ use crate::replication::{EpochLog, MasterStart, Replication};
 use crate::role::{Promotion, RoleChanger};
 use crate::role_requests;
 use crate::routes::RouteCache;
-use crate::runtime::{RpcClient, RpcOptions, Runtime, Task, Thread};
+use crate::runtime::{RpcOptions, Runtime, Task, Thread};
 use crate::start_plan::{
     ConfiguredRole, EpochClaim, FirstStep, Mandate, StartFacts, StartPlan, StorePlan,
 };
@@ -108,7 +108,7 @@ impl BrokerNode {
         }
         let settings = Arc::new(settings);
         let opened = open_store(runtime, &settings, group.as_mut(), &address).await?;
-        let facts = opened.read_facts(runtime, &settings).await;
+        let facts = opened.read_facts().await;
         let plan = StartPlan::of(&facts);
         plan.log(settings.store.store_path_root_dir.as_ref());
         let planned = PlannedStart { settings, store_host, address, auth, group, facts, plan };
@@ -118,11 +118,13 @@ impl BrokerNode {
     /// Builds the parts of the node, and carries the plan out.
     async fn run<Ports>(
         runtime: &Runtime,
-        OpenedStore { control, name_servers, copies, replica_set, client, closed, slaves, .. }: OpenedStore,
+        OpenedStore { control, copies, closed, slaves, .. }: OpenedStore,
         PlannedStart { settings, store_host, address, auth, group, facts, plan }: PlannedStart,
         open_ports: impl AsyncFnOnce(ServingContext<'_>) -> anyhow::Result<Ports>,
     ) -> anyhow::Result<(Self, Ports)> {
-        let (store, root) = (control.shared(), Path::new(&settings.store.store_path_root_dir));
+        let (store, local, client) = (control.shared(), slaves.own.clone(), slaves.client.clone());
+        let (root, name_servers, replica_set) =
+            (local.root(), &local.name_servers, &local.replica_set);
         // Otherwise the next start would take this one for a crash.
         let close = |_: &anyhow::Error| {
             if !store.recovered().was_killed {
@@ -331,8 +333,8 @@ impl BrokerNode {
             )?;
             replication = Some(started);
         }
-        let parts =
-            epoch_log.zip(replica_set).map(|(log, replica_set)| controller::ElectorDependencies {
+        let parts = epoch_log.zip(replica_set.clone()).map(|(log, replica_set)| {
+            controller::ElectorDependencies {
                 runtime: runtime.clone(),
                 broker: broker.clone(),
                 store: store.clone(),
@@ -341,7 +343,8 @@ impl BrokerNode {
                 role: role.clone(),
                 settings: settings.clone(),
                 serves: serves.clone(),
-            });
+            }
+        });
         let member = parts.map(|parts| ControllerElector::start(parts, address)).transpose()?;
         let switch = replication.is_some().then(|| {
             Arc::new(MasterSwitch {
@@ -360,8 +363,7 @@ impl BrokerNode {
         let serving =
             role_requests::serve(runtime.clone(), requests, role.clone(), switch.clone(), admin);
         let mut online = serves.subscribe();
-        let acting =
-            ActingMasterTasks::start(runtime, &broker, &name_servers, &client, &mut online);
+        let acting = ActingMasterTasks::start(runtime, &broker, name_servers, &client, &mut online);
         let parts = registration::RegistrarDependencies {
             runtime: runtime.clone(),
             broker: broker.clone(),
@@ -371,7 +373,7 @@ impl BrokerNode {
             closed,
             role: role.clone(),
         };
-        let registrar = Registrar::start(parts, name_servers, online);
+        let registrar = Registrar::start(parts, name_servers.clone(), online);
         let node = Self {
             broker,
             store: control,
@@ -502,12 +504,8 @@ struct PlannedStart {
 
 struct OpenedStore {
     control: StoreControl,
-    name_servers: NameServers,
     copies: Arc<RepairPeers>,
-    /// `None` in a Raft group.
-    replica_set: Option<Arc<ReplicaSet>>,
-    client: RpcClient,
-    /// Notified when a connection of `client` ends.
+    /// Notified when a connection of the client in `slaves` ends.
     closed: Arc<Notify>,
     slaves: SlaveDiscovery,
     has_raft_state: bool,
@@ -515,11 +513,11 @@ struct OpenedStore {
 }
 
 impl OpenedStore {
-    async fn read_facts(&self, runtime: &Runtime, settings: &Settings) -> StartFacts {
-        let (store, root) = (&self.control, Path::new(&settings.store.store_path_root_dir));
-        let role = ConfiguredRole::of(settings);
+    async fn read_facts(&self) -> StartFacts {
+        let (store, local) = (&self.control, &self.slaves.own);
+        let role = ConfiguredRole::of(&local.settings);
         let (mut slaves, mut epochs) = (SlaveFacts::default(), PeerEpochs::default());
-        if let Some(set) = self.replica_set.as_ref().filter(|_| role == ConfiguredRole::Master) {
+        if let Some(set) = local.replica_set.as_ref().filter(|_| role == ConfiguredRole::Master) {
             let noted = self.copies.count();
             // A copy can be older than the first slave.
             let verdict = self.run.judge().verdict;
@@ -542,7 +540,7 @@ impl OpenedStore {
             log_file_size: store.commit_log_file_size(),
             was_used_by_other: store.was_used_by_other(),
             has_raft_state: self.has_raft_state,
-            asks_for_files: runtime.disk().exists(&use_files_marker(root)),
+            asks_for_files: local.runtime.disk().exists(&use_files_marker(local.root())),
             slaves,
             epochs,
         }
@@ -571,10 +569,14 @@ async fn open_store(
         check_tables(&options, disk).with_context(cannot_open)?;
     }
     let replica_set = group.is_none().then(|| ReplicaSet::open(runtime, &root));
-    let replica_set = replica_set.transpose().with_context(cannot_open)?;
-    let name_servers = NameServers::start(runtime, &settings.broker).await?;
-    let copies =
-        RepairPeers::of_broker(runtime, settings, &name_servers, address, replica_set.clone());
+    let local = Arc::new(LocalBroker {
+        replica_set: replica_set.transpose().with_context(cannot_open)?,
+        name_servers: NameServers::start(runtime, &settings.broker).await?,
+        runtime: runtime.clone(),
+        settings: settings.clone(),
+        address: address.to_owned(),
+    });
+    let copies = RepairPeers::of_broker(&local);
     let run = RunFacts::read(runtime, &options).with_context(cannot_open)?;
     run.adopt_copy(runtime, settings);
     let lost = run.judge().lost;
@@ -605,24 +607,8 @@ async fn open_store(
     let closed = Arc::<Notify>::default();
     let client =
         runtime.client_with(RpcOptions { closed: Some(closed.clone()), ..RpcOptions::default() });
-    let slaves = SlaveDiscovery::new(
-        runtime.clone(),
-        client.clone(),
-        name_servers.clone(),
-        address,
-        settings,
-    );
-    Ok(OpenedStore {
-        control,
-        name_servers,
-        copies,
-        replica_set,
-        client,
-        closed,
-        slaves,
-        has_raft_state,
-        run,
-    })
+    let slaves = SlaveDiscovery::new(local, client);
+    Ok(OpenedStore { control, copies, closed, slaves, has_raft_state, run })
 }
 
 /// Runs one kind of the broker's timed work at each of its deadlines, and when the broker asks for it.

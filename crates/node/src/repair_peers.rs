@@ -70,18 +70,27 @@ pub(crate) fn note_copy(runtime: &Runtime, settings: &Settings) -> DiskResult<()
 pub struct RepairPeers {
     runtime: Runtime,
     /// `None` for a tool, which is told the member.
-    own: Option<LocalBroker>,
+    own: Option<Arc<LocalBroker>>,
     members: Mutex<BTreeMap<String, RepairPeer>>,
     /// When the name servers were last asked.
     refreshed_at: Mutex<Option<Instant>>,
 }
 
-struct LocalBroker {
-    settings: Arc<Settings>,
-    namesrvs: NameServers,
-    address: String,
+/// The broker that looks for the other brokers of its name. This exists before its store is open.
+pub(crate) struct LocalBroker {
+    pub runtime: Runtime,
+    pub settings: Arc<Settings>,
+    pub name_servers: NameServers,
+    /// Name servers may still list this address with an earlier role.
+    pub address: String,
     /// `None` in a Raft group.
-    replica_set: Option<Arc<ReplicaSet>>,
+    pub replica_set: Option<Arc<ReplicaSet>>,
+}
+
+impl LocalBroker {
+    pub(crate) fn root(&self) -> &Path {
+        Path::new(&self.settings.store.store_path_root_dir)
+    }
 }
 
 #[derive(Default)]
@@ -99,19 +108,11 @@ impl fmt::Debug for RepairPeers {
 }
 
 impl RepairPeers {
-    /// For the broker at `address`.
-    pub(crate) fn of_broker(
-        runtime: &Runtime,
-        settings: &Arc<Settings>,
-        namesrvs: &NameServers,
-        address: &str,
-        replica_set: Option<Arc<ReplicaSet>>,
-    ) -> Arc<Self> {
-        let known = saved_members(runtime, settings);
-        let known = known.lines().filter(|line| !line.is_empty() && *line != address);
-        let (settings, namesrvs, address) = (settings.clone(), namesrvs.clone(), address.into());
-        let own = Some(LocalBroker { settings, namesrvs, address, replica_set });
-        Arc::new(Self { own, ..Self::at(runtime, known) })
+    /// The brokers in the file of the broker `own`.
+    pub(crate) fn of_broker(own: &Arc<LocalBroker>) -> Arc<Self> {
+        let known = saved_members(&own.runtime, &own.settings);
+        let known = known.lines().filter(|line| !line.is_empty() && *line != own.address);
+        Arc::new(Self { own: Some(own.clone()), ..Self::at(&own.runtime, known) })
     }
 
     /// The brokers at these addresses.
@@ -149,11 +150,8 @@ impl RepairPeers {
 
     /// The ids and addresses of the other brokers, as the name servers list them now.
     async fn listed(&self) -> anyhow::Result<Vec<(i64, String)>> {
-        let runtime = &self.runtime;
-        let own = self.own.as_ref().context("a tool asks no name server")?;
-        let (namesrvs, client) = (own.namesrvs.clone(), runtime.client());
-        let finder =
-            SlaveDiscovery::new(runtime.clone(), client, namesrvs, &own.address, &own.settings);
+        let own = self.own.clone().context("a tool asks no name server")?;
+        let finder = SlaveDiscovery::new(own, self.runtime.client());
         finder.other_brokers().await.context("no name server answers")
     }
 
@@ -208,12 +206,9 @@ impl RepairPeers {
                 ReplicaSetId::conflict(id, id_at(client, member, RPC_TIMEOUT_MS).await?).is_some()
             }
             None => {
-                let root = Path::new(&own.settings.store.store_path_root_dir);
-                let origin =
-                    block_in_place(|| skua_raft::saved_origin(&**self.runtime.disk(), root))
-                        .context(
-                            "no intact file in raft/ says which group this member belongs to",
-                        )?;
+                let disk = &**self.runtime.disk();
+                let origin = block_in_place(|| skua_raft::saved_origin(disk, own.root()))
+                    .context("no intact file in raft/ says which group this member belongs to")?;
                 origin_at(client, member, RPC_TIMEOUT_MS).await? != Some(origin)
             }
         };

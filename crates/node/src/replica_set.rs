@@ -110,14 +110,14 @@ impl ReplicaSet {
     /// The epoch in the log of the broker at `addr`, if that broker has this name and this replica set.
     pub(crate) async fn epochs_at(
         &self,
-        own: &SlaveDiscovery,
+        slaves: &SlaveDiscovery,
         addr: &str,
     ) -> Result<PeerEpochs, CallError> {
         const TIMEOUT_MS: u64 = 1_000;
-        let answer = own.client.call(addr, question(), TIMEOUT_MS).await?;
+        let answer = slaves.client.call(addr, question(), TIMEOUT_MS).await?;
         let is_replica = self.id().is_some()
             && id_in(&answer) == self.id()
-            && answer.fields.get("brokerName") == Some(&own.broker_name);
+            && answer.fields.get("brokerName") == Some(&slaves.own.settings.broker.broker_name);
         let epoch = answer.fields.get(skua_broker::EPOCH_FIELD).filter(|_| is_replica);
         let of_any = epoch.and_then(|it| it.parse().ok());
         let of_master = of_any.filter(|_| answer.fields.get("isMaster") == Some("true"));

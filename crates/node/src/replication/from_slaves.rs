@@ -15,7 +15,7 @@
 //! that is away. So an empty master serves only after a name server has answered.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,7 +24,6 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use skua_broker::SlaveLinkStatus;
-use skua_config::Settings;
 use skua_protocol::blocking::block_in_place;
 use skua_protocol::body::{ClusterInfo, DataVersion};
 use skua_protocol::names::MASTER_ID;
@@ -40,10 +39,10 @@ use super::slave::SlaveReplicator;
 use super::{ReplicationState, tables};
 use crate::last_run::Verdict;
 use crate::name_server_entry::NameServerEntry;
-use crate::name_servers::NameServers;
-use crate::replica_set::id_at;
+use crate::repair_peers::LocalBroker;
+use crate::replica_set::{REPLICA_SET_ID_FILE, id_at};
 use crate::role::Promotion;
-use crate::runtime::{Instant, RpcClient, Runtime};
+use crate::runtime::{Instant, RpcClient};
 use crate::start_plan::EpochClaim;
 
 /// How long a master with a log waits for name servers, which know the slaves. Without name servers
@@ -112,42 +111,27 @@ impl SlaveFacts {
 /// Finds the slaves of a starting master.
 #[derive(Clone)]
 pub(crate) struct SlaveDiscovery {
-    runtime: Runtime,
+    pub own: Arc<LocalBroker>,
     pub client: RpcClient,
-    namesrvs: NameServers,
-    cluster: String,
-    pub broker_name: String,
-    /// The address of this broker. Name servers may still list it as a slave.
-    own_addr: String,
-    root: PathBuf,
-    /// Tells a master with an empty store that it has lost its disk. The value is `root`, so that
-    /// another installation with the same names does not count.
+    /// Tells a master with an empty store that it has lost its disk. The value is the store's root, so
+    /// that another installation with the same names does not count.
     had_slaves: NameServerEntry,
 }
 
 impl SlaveDiscovery {
-    pub(crate) fn new(
-        runtime: Runtime,
-        client: RpcClient,
-        namesrvs: NameServers,
-        own_addr: &str,
-        settings: &Settings,
-    ) -> Self {
-        let names = &settings.broker;
-        let (cluster, broker_name) = (names.broker_cluster_name.clone(), names.broker_name.clone());
-        let had_slaves = NameServerEntry::new("hadSlaves", client.clone(), namesrvs.clone(), names);
-        let (own_addr, root) =
-            (own_addr.into(), PathBuf::from(&settings.store.store_path_root_dir));
-        Self { runtime, client, namesrvs, cluster, broker_name, own_addr, root, had_slaves }
+    pub(crate) fn new(own: Arc<LocalBroker>, client: RpcClient) -> Self {
+        let (namesrvs, names) = (own.name_servers.clone(), &own.settings.broker);
+        let had_slaves = NameServerEntry::new("hadSlaves", client.clone(), namesrvs, names);
+        Self { own, client, had_slaves }
     }
 
     /// Keeps the entry `hadSlaves` at all name servers. Never ends.
     pub(super) async fn keep_had_slaves(self) {
-        self.had_slaves.keep(&self.runtime, &self.root.to_string_lossy()).await;
+        self.had_slaves.keep(&self.own.runtime, &self.own.root().to_string_lossy()).await;
     }
 
     fn is_filling(&self) -> bool {
-        self.runtime.disk().exists(&self.root.join(FILL_MARKER_FILE))
+        self.own.runtime.disk().exists(&self.own.root().join(FILL_MARKER_FILE))
     }
 
     /// Asks name servers only if the store is empty or may have slaves. The name servers get
@@ -184,27 +168,28 @@ impl SlaveDiscovery {
     /// Whether this store is new, although a master in its place has had a slave. `None` if no name
     /// server answers.
     async fn has_lost_store(&self) -> Option<bool> {
-        if self.runtime.disk().exists(&self.root.join(crate::replica_set::REPLICA_SET_ID_FILE)) {
+        if self.own.runtime.disk().exists(&self.own.root().join(REPLICA_SET_ID_FILE)) {
             return Some(false);
         }
         let found = self.had_slaves.read().await;
-        let is_own = found.values.iter().any(|root| self.root == std::path::Path::new(root));
+        let is_own = found.values.iter().any(|root| self.own.root() == Path::new(root));
         (is_own || !found.is_silent).then_some(is_own)
     }
 
     /// The latest epoch with which the master at `addr` has registered.
     pub(super) async fn listed_epoch(&self, addr: &str) -> Option<i64> {
+        let names = &self.own.settings.broker;
         let query = &QueryDataVersion {
-            broker_name: self.broker_name.as_str().into(),
+            broker_name: names.broker_name.as_str().into(),
             broker_addr: addr.into(),
-            cluster_name: self.cluster.as_str().into(),
+            cluster_name: names.broker_cluster_name.as_str().into(),
             broker_id: MASTER_ID,
         };
         let ask = |namesrv: String| async move {
             let asked = self.client.request_with_body(&namesrv, query, "{}", RPC_TIMEOUT_MS);
             Some(json::from_slice::<DataVersion>(&asked.await.ok()?.1).ok()?.state_version)
         };
-        join_all(self.namesrvs.now().into_iter().map(ask)).await.into_iter().max()?
+        join_all(self.own.name_servers.now().into_iter().map(ask)).await.into_iter().max()?
     }
 
     /// The ids and addresses of all other brokers of this name. `None` if no name server answers.
@@ -216,26 +201,27 @@ impl SlaveDiscovery {
             let is_busy = answer.code == ResponseCode::SystemBusy as i32;
             (!is_busy).then(|| json::from_trusted::<ClusterInfo>(&answer.body).unwrap_or_default())
         };
-        let mut asking: FuturesUnordered<_> = self.namesrvs.now().into_iter().map(ask).collect();
+        let mut asking: FuturesUnordered<_> =
+            self.own.name_servers.now().into_iter().map(ask).collect();
         let mut told = Vec::new();
         loop {
             let next = if told.is_empty() {
                 asking.next().await
             } else {
-                self.runtime.timeout(NAMESRV_GRACE_PERIOD, asking.next()).await.unwrap_or(None)
+                self.own.runtime.timeout(NAMESRV_GRACE_PERIOD, asking.next()).await.unwrap_or(None)
             };
             let Some(answer) = next else { break };
             told.extend(answer);
         }
-        if told.is_empty() && self.namesrvs.is_configured() {
+        if told.is_empty() && self.own.name_servers.is_configured() {
             return None;
         }
-        let groups = told
-            .into_iter()
-            .filter_map(|mut told| told.broker_addr_table.remove(&self.broker_name));
-        let groups = groups.filter(|group| group.cluster == self.cluster);
+        let names = &self.own.settings.broker;
+        let groups =
+            told.iter_mut().filter_map(|it| it.broker_addr_table.remove(&names.broker_name));
+        let groups = groups.filter(|group| group.cluster == names.broker_cluster_name);
         let addrs = groups.flat_map(|group| group.broker_addrs);
-        Some(addrs.filter(|(_, addr)| *addr != self.own_addr).collect())
+        Some(addrs.filter(|(_, addr)| *addr != self.own.address).collect())
     }
 }
 
@@ -381,7 +367,7 @@ impl LogRecoveryFromSlaves<'_> {
             if said.is_none_or(|said| runtime.elapsed(said) > WARN_INTERVAL) {
                 said = Some(runtime.instant());
                 skua_coverage::warn!(
-                    namesrvAddr = self.slaves.namesrvs.now().join(";"),
+                    namesrvAddr = self.slaves.own.name_servers.now().join(";"),
                     "the store of this master is empty, and no name server answers. This broker takes \
                      no requests until one does, because the name servers know whether a slave has \
                      its messages. Start a name server, or correct namesrvAddr"
@@ -415,7 +401,7 @@ impl LogRecoveryFromSlaves<'_> {
     }
 
     fn refuse(&self, addr: &str, error: &str) {
-        let filling = self.slaves.root.join(FILL_MARKER_FILE);
+        let filling = self.slaves.own.root().join(FILL_MARKER_FILE);
         let why = format!(
             "the store of this master is empty or incomplete, but its slave {addr} has messages. This \
              broker takes no requests, because nobody would get those messages any more: {error}. \
@@ -472,7 +458,7 @@ impl LogRecoveryFromSlaves<'_> {
         if self.lacks == MissingLog::Everything {
             self.must = true;
             ensure!(self.slaves.is_filling(), "an operator must decide");
-            block_in_place(|| runtime.disk().sync_dir(&self.slaves.root))?;
+            block_in_place(|| runtime.disk().sync_dir(self.slaves.own.root()))?;
         }
         let last_file = survey.end - survey.end % store.commit_log_file_size();
         if was_empty && !survey.is_skua && survey.min < last_file {
@@ -517,7 +503,9 @@ impl LogRecoveryFromSlaves<'_> {
             store.flushed(to).await?;
             self.shared.role.wait_until(Duration::MAX, || store.dispatched() >= to).await;
             tables::complete_from(self.shared, addr, survey.is_skua).await?;
-            block_in_place(|| runtime.disk().remove(&self.slaves.root.join(FILL_MARKER_FILE)))?;
+            block_in_place(|| {
+                runtime.disk().remove(&self.slaves.own.root().join(FILL_MARKER_FILE))
+            })?;
             self.must = false;
         }
         skua_coverage::warn!(slave = addr, from, to = to.0, "the log was completed from a slave");
