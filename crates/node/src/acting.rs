@@ -14,9 +14,9 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, json};
 use tokio::sync::{oneshot, watch};
 
-use crate::name_servers::NameServers;
+use crate::parts::NodeParts;
 use crate::repair_peers::saved_members;
-use crate::runtime::{RpcClient, Runtime, Task};
+use crate::runtime::{Runtime, Task};
 
 /// The pause when no message is due, and between the rounds of a starting master.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -38,24 +38,17 @@ impl ActingMasterTasks {
     /// Returns `None` if the mode is off. Otherwise replaces `serves` with a signal that also waits
     /// until a master has the progress of its slaves.
     pub(crate) fn start(
-        runtime: &Runtime,
-        broker: &Arc<Broker>,
-        namesrvs: &NameServers,
-        client: &RpcClient,
+        parts: &Arc<NodeParts>,
         serves: &mut watch::Receiver<bool>,
     ) -> Option<Self> {
-        if !broker.current_settings().broker.enable_slave_acting_master {
+        let NodeParts { runtime, broker, settings, .. } = &**parts;
+        if !settings.broker.enable_slave_acting_master {
             return None;
         }
         let online = watch::Sender::new(false);
         let has_log = std::mem::replace(serves, online.subscribe());
-        let calls = ActingMasterClient {
-            runtime: runtime.clone(),
-            broker: broker.clone(),
-            namesrvs: namesrvs.clone(),
-            client: client.clone(),
-            heartbeat_answers: Mutex::default(),
-        };
+        let calls =
+            ActingMasterClient { parts: parts.clone(), heartbeat_answers: Mutex::default() };
         let talk = runtime.spawn(async move {
             tokio::join!(calls.heartbeats(), calls.rounds(has_log, online));
         });
@@ -96,18 +89,15 @@ async fn work(runtime: Runtime, broker: Arc<Broker>, mut stopped: oneshot::Recei
 }
 
 struct ActingMasterClient {
-    runtime: Runtime,
-    broker: Arc<Broker>,
-    namesrvs: NameServers,
-    client: RpcClient,
+    parts: Arc<NodeParts>,
     /// The list in each name server's answer to the last heartbeat, and the time of that heartbeat.
     heartbeat_answers: Mutex<BTreeMap<String, (Millis, Members)>>,
 }
 
 impl ActingMasterClient {
     async fn heartbeats(&self) {
-        let runtime = &self.runtime;
-        let own = self.broker.unregistration();
+        let NodeParts { runtime, broker, name_servers, .. } = &*self.parts;
+        let own = broker.unregistration();
         let mut beat = Command::request(&BrokerHeartbeat {
             cluster_name: own.cluster_name,
             broker_name: own.broker_name,
@@ -115,10 +105,10 @@ impl ActingMasterClient {
             ..BrokerHeartbeat::default()
         });
         beat.fields.set(WITH_MEMBERS_FIELD, "true");
-        let settings = self.broker.current_settings();
+        let settings = broker.current_settings();
         let limit_ms = settings.broker.send_heartbeat_timeout_millis.unsigned_abs().into();
         loop {
-            let addrs = self.namesrvs.now();
+            let addrs = name_servers.now();
             let beats = addrs.iter().map(|addr| self.heartbeat(addr, beat.clone(), limit_ms));
             tokio::join!(
                 join_all(beats),
@@ -128,8 +118,8 @@ impl ActingMasterClient {
     }
 
     async fn heartbeat(&self, addr: &str, beat: Command, limit_ms: u64) {
-        let sent_at = self.runtime.monotonic();
-        let answer = self.client.call(addr, beat, limit_ms).await;
+        let sent_at = self.parts.runtime.monotonic();
+        let answer = self.parts.client.call(addr, beat, limit_ms).await;
         let mut answers = lock(&self.heartbeat_answers);
         match answer.ok().and_then(|answer| members_in(&answer.body)) {
             Some(members) => answers.insert(addr.to_owned(), (sent_at, members)),
@@ -140,20 +130,20 @@ impl ActingMasterClient {
     /// The list from a recent heartbeat, while this broker and its master are alive. The decision to act
     /// for a master needs a new list.
     fn members_from_heartbeat(&self, addr: &str, own_id: i64) -> Option<Members> {
-        let period_ms =
-            i64::from(self.broker.current_settings().broker.sync_broker_member_group_period);
+        let NodeParts { runtime, broker, .. } = &*self.parts;
+        let period_ms = i64::from(broker.current_settings().broker.sync_broker_member_group_period);
         let (sent_at, members) = lock(&self.heartbeat_answers).get(addr)?.clone();
-        let is_recent = self.runtime.monotonic().since(sent_at) <= 2 * period_ms;
-        let has_master = members.contains_key(&MASTER_ID) && !self.broker.lacks_master();
+        let is_recent = runtime.monotonic().since(sent_at) <= 2 * period_ms;
+        let has_master = members.contains_key(&MASTER_ID) && !broker.lacks_master();
         (is_recent && has_master && members.contains_key(&own_id)).then_some(members)
     }
 
     async fn rounds(&self, has_log: watch::Receiver<bool>, online: watch::Sender<bool>) {
-        let runtime = &self.runtime;
-        let settings = self.broker.current_settings();
+        let NodeParts { runtime, broker, .. } = &*self.parts;
+        let settings = broker.current_settings();
         let keys = &settings.broker;
         let saved = saved_members(runtime, &settings);
-        let mut members = PeerReplicas::new(self.broker.clone(), saved.lines());
+        let mut members = PeerReplicas::new(broker.clone(), saved.lines());
         let mut has_log_since = None;
         loop {
             let (began, is_online) = (runtime.monotonic(), *online.borrow());
@@ -161,7 +151,7 @@ impl ActingMasterClient {
             let has_progress = members.round(listed.as_ref(), began).await;
             if !is_online && *has_log.borrow() {
                 let waited = began.since(*has_log_since.get_or_insert(began));
-                let waits = self.broker.role() == Role::Master
+                let waits = broker.role() == Role::Master
                     && !keys.skip_pre_online
                     && waited < keys.broker_not_active_timeout_millis;
                 if waits && !has_progress {
@@ -182,8 +172,8 @@ impl ActingMasterClient {
 
     /// The brokers of this name that any name server knows; `None` if no name server answers.
     async fn members(&self, is_online: bool) -> Option<Members> {
-        let own = &self.broker.unregistration();
-        let addrs = self.namesrvs.now();
+        let NodeParts { broker, client, name_servers, .. } = &*self.parts;
+        let (own, addrs) = (&broker.unregistration(), name_servers.now());
         let calls = addrs.iter().map(|addr| async move {
             if is_online && let Some(members) = self.members_from_heartbeat(addr, own.broker_id) {
                 return Some(members);
@@ -192,14 +182,12 @@ impl ActingMasterClient {
                 cluster_name: own.cluster_name.clone(),
                 broker_name: own.broker_name.clone(),
             };
-            members_in(
-                &self.client.request_with_body(addr, &asked, "", RPC_TIMEOUT_MS).await.ok()?.1,
-            )
+            members_in(&client.request_with_body(addr, &asked, "", RPC_TIMEOUT_MS).await.ok()?.1)
         });
         let mut all: Option<BTreeMap<_, _>> = None;
         for listed in join_all(calls).await.into_iter().flatten() {
             if is_online && !listed.contains_key(&own.broker_id) {
-                self.broker.register_again();
+                broker.register_again();
             }
             all.get_or_insert_default().extend(listed);
         }
@@ -208,13 +196,9 @@ impl ActingMasterClient {
 
     /// Tells the slaves where this master is. They then follow it and send their consumer offsets.
     async fn invite(&self, listed: &Members) {
-        let here = ExchangeBrokerHaInfo {
-            master_ha_address: Some(self.broker.ha_address().into()),
-            master_address: self.broker.master_address().map(Into::into),
-            master_flush_offset: Some(0),
-        };
-        join_all(listed.values().map(|addr| self.client.request(addr, &here, RPC_TIMEOUT_MS)))
-            .await;
+        let here = ExchangeBrokerHaInfo { master_flush_offset: Some(0), ..self.parts.invitation() };
+        let client = &self.parts.client;
+        join_all(listed.values().map(|addr| client.request(addr, &here, RPC_TIMEOUT_MS))).await;
     }
 }
 

@@ -9,12 +9,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use skua_broker::{Broker, RecentDeletions};
-use skua_store::Store;
+use skua_broker::RecentDeletions;
 
 use crate::name_server_entry::NameServerEntry;
-use crate::name_servers::NameServers;
-use crate::runtime::{RpcClient, Runtime};
+use crate::parts::NodeParts;
 
 /// How often a broker that is not the master asks for deletions.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -25,56 +23,49 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
 pub(crate) struct DeletionNotices {
-    runtime: Runtime,
-    broker: Arc<Broker>,
-    store: Arc<Store>,
+    parts: Arc<NodeParts>,
     entry: NameServerEntry,
 }
 
 impl DeletionNotices {
-    pub(crate) fn new(
-        runtime: Runtime,
-        broker: Arc<Broker>,
-        store: Arc<Store>,
-        client: RpcClient,
-        namesrvs: NameServers,
-    ) -> Self {
-        let settings = broker.current_settings();
-        let entry = NameServerEntry::new("deletedTopics", client, namesrvs, &settings.broker);
-        Self { runtime, broker, store, entry }
+    pub(crate) fn new(parts: Arc<NodeParts>) -> Self {
+        let (client, namesrvs) = (parts.client.clone(), parts.name_servers.clone());
+        let entry = NameServerEntry::new("deletedTopics", client, namesrvs, &parts.settings.broker);
+        Self { parts, entry }
     }
 
     /// Records the master's deletions at one name server. Each registration does this after a deletion,
     /// so the name server has the deletion before the creation of a new topic is answered.
     /// Returns true if the name server has the deletions.
     pub(crate) async fn announce(&self, namesrv: &str, mut own: RecentDeletions) -> bool {
+        let NodeParts { runtime, broker, store, .. } = &*self.parts;
         let Some(old) = self.entry.value_at(namesrv).await else { return false };
         // A refilled broker does not know the oldest deletions, so those stay. All others that it lacks
         // were lost with an earlier master, or belong to another installation.
-        own.merge(old.as_deref().unwrap_or_default(), self.store.min_physical_offset().0);
+        own.merge(old.as_deref().unwrap_or_default(), store.min_physical_offset().0);
         let new = own.encode();
         if new == old.unwrap_or_else(|| RecentDeletions::default().encode()) {
             return true;
         }
         // A master that was replaced must not remove the deletions of its successor.
-        self.runtime.timeout(CONFIRM_TIMEOUT, self.broker.confirm_lead()).await.unwrap_or(false)
+        runtime.timeout(CONFIRM_TIMEOUT, broker.confirm_lead()).await.unwrap_or(false)
             && self.entry.put(namesrv, &new).await
     }
 
     /// Reads what the master has announced.
     pub(crate) async fn ask(&self) {
         let mut announced = RecentDeletions::default();
-        if !self.broker.leads() {
+        if !self.parts.broker.leads() {
             let values = self.entry.read().await.values;
             values.iter().for_each(|value| announced.merge(value, u64::MAX));
         }
-        self.broker.note_announced_deletions(announced);
+        self.parts.broker.note_announced_deletions(announced);
     }
 
     /// Asks again and again, while clients read here or the master is away. Never ends.
     pub(crate) async fn poll_forever(self) {
-        let (mut last, mut logged) = (None, None);
-        let (runtime, reads) = (&self.runtime, self.broker.replica_reads());
+        let NodeParts { runtime, broker, .. } = &*self.parts;
+        let (reads, mut last, mut logged) = (broker.replica_reads(), None, None);
         let mut needed_at = runtime.instant();
         loop {
             if runtime.elapsed(needed_at) < IDLE_TIMEOUT {
@@ -82,18 +73,15 @@ impl DeletionNotices {
             } else {
                 // The name servers may be gone, too, when the consumers of a lost master come.
                 while runtime.timeout(POLL_INTERVAL, reads.suspend()).await.is_err()
-                    && !self.broker.lacks_master()
+                    && !broker.lacks_master()
                 {}
             }
             // A new master takes a lost deletion back, and the doctor must not go on reporting it.
-            if reads.take()
-                || self.broker.lacks_master()
-                || self.broker.missed_deletions().is_some()
-            {
+            if reads.take() || broker.lacks_master() || broker.missed_deletions().is_some() {
                 needed_at = runtime.instant();
             }
             self.ask().await;
-            let missed = self.broker.missed_deletions();
+            let missed = broker.missed_deletions();
             // A healthy replica can hear of a deletion a moment before its record arrives.
             if std::mem::replace(&mut last, missed.clone()) != missed || missed == logged {
                 continue;

@@ -16,6 +16,7 @@ mod name_server_entry;
 mod name_servers;
 mod node;
 mod outbound;
+mod parts;
 mod peer_auth;
 mod peer_connections;
 mod readiness;

@@ -19,21 +19,22 @@ use tokio::sync::{Notify, watch};
 use crate::acting::ActingMasterTasks;
 use crate::deletion_notices::DeletionNotices;
 use crate::elector;
-use crate::elector::controller::{self, ControllerElector};
+use crate::elector::controller::ControllerElector;
 use crate::elector::raft::{self, RaftAdmin, RaftElector, peers};
 use crate::java_slaves::JavaSlaves;
 use crate::last_run::{LastRun, RunFacts, Verdict};
 use crate::name_servers::NameServers;
 use crate::outbound::OutboundCalls;
+use crate::parts::NodeParts;
 use crate::peer_auth::PeerAuth;
 use crate::readiness::Readiness;
 use crate::refill::{self, StoreRequests};
-use crate::registration::{self, Registrar, RegistrationStatus};
+use crate::registration::{Registrar, RegistrationStatus};
 use crate::repair_peers::{LocalBroker, RepairPeers};
 use crate::replica_set::ReplicaSet;
 use crate::replication::from_slaves::{SLAVE_CONNECT_TIMEOUT_MS, SlaveDiscovery, SlaveFacts};
 use crate::replication::pair_epoch::{OtherMaster, PeerEpochs};
-use crate::replication::{EpochLog, MasterStart, Replication};
+use crate::replication::{EpochLog, Replication};
 use crate::role::{Promotion, RoleChanger};
 use crate::role_requests;
 use crate::routes::RouteCache;
@@ -111,17 +112,9 @@ impl BrokerNode {
         let facts = opened.read_facts().await;
         let plan = StartPlan::of(&facts);
         plan.log(settings.store.store_path_root_dir.as_ref());
-        let planned = PlannedStart { settings, store_host, address, auth, group, facts, plan };
-        Self::run(runtime, opened, planned, open_ports).await
-    }
 
-    /// Builds the parts of the node, and carries the plan out.
-    async fn run<Ports>(
-        runtime: &Runtime,
-        OpenedStore { control, copies, closed, slaves, .. }: OpenedStore,
-        PlannedStart { settings, store_host, address, auth, group, facts, plan }: PlannedStart,
-        open_ports: impl AsyncFnOnce(ServingContext<'_>) -> anyhow::Result<Ports>,
-    ) -> anyhow::Result<(Self, Ports)> {
+        // The rest builds the parts of the node, and carries the plan out.
+        let OpenedStore { control, copies, closed, slaves, .. } = opened;
         let (store, local, client) = (control.shared(), slaves.own.clone(), slaves.client.clone());
         let (root, name_servers, replica_set) =
             (local.root(), &local.name_servers, &local.replica_set);
@@ -288,92 +281,54 @@ impl BrokerNode {
 
         let copying = tiered.map(|tiered| UploadTask::start(runtime, tiered, &broker));
 
-        let notices = DeletionNotices::new(
-            runtime.clone(),
-            broker.clone(),
-            store.clone(),
-            client.clone(),
-            name_servers.clone(),
-        );
+        let parts = Arc::new(NodeParts {
+            runtime: runtime.clone(),
+            settings: settings.clone(),
+            broker: broker.clone(),
+            store: store.clone(),
+            role: role.clone(),
+            client,
+            closed,
+            name_servers: name_servers.clone(),
+            registrations: outbound.registrations.clone(),
+            auth,
+            replicas,
+            peers: copies,
+            slaves,
+            java_slaves: Arc::default(),
+            serves: watch::Sender::new(raft.is_some()),
+        });
+        let notices = DeletionNotices::new(parts.clone());
         if lacks.is_none() {
             // Before the ports open, because topics may have been deleted while this broker was down.
             notices.ask().await;
         }
         tasks.push(runtime.spawn(notices.clone().poll_forever()));
 
-        let java_slaves = Arc::<JavaSlaves>::default();
         let serving = ServingContext {
             settings: &settings,
             broker: &broker,
-            java_slaves: &java_slaves,
+            java_slaves: &parts.java_slaves,
             leader_check,
         };
         let ports = open_ports(serving).await?;
 
-        let serves = Arc::new(watch::Sender::new(raft.is_some()));
-        let mut replication = None;
-        if let Some(replica_set) = replica_set.clone() {
-            let (serves, epoch_log) = (serves.clone(), epoch_log.clone());
-            let started = Replication::start(
-                runtime,
-                role.clone(),
-                store.clone(),
-                settings.clone(),
-                replicas.clone(),
-                MasterStart {
-                    auth,
-                    slaves,
-                    peers: copies,
-                    lacks: lacks.zip(claim),
-                    serves,
-                    java_slaves,
-                    epoch_log,
-                    replica_set,
-                },
-            )?;
-            replication = Some(started);
-        }
-        let parts = epoch_log.zip(replica_set.clone()).map(|(log, replica_set)| {
-            controller::ElectorDependencies {
-                runtime: runtime.clone(),
-                broker: broker.clone(),
-                store: store.clone(),
-                log,
-                replica_set,
-                role: role.clone(),
-                settings: settings.clone(),
-                serves: serves.clone(),
+        let (mut replication, mut member, mut switch) = (None, None, None);
+        if let Some(set) = replica_set {
+            replication =
+                Some(Replication::start(&parts, set, epoch_log.clone(), lacks.zip(claim))?);
+            if let Some(log) = epoch_log {
+                member = Some(ControllerElector::start(parts.clone(), set.clone(), log, address)?);
             }
-        });
-        let member = parts.map(|parts| ControllerElector::start(parts, address)).transpose()?;
-        let switch = replication.is_some().then(|| {
-            Arc::new(MasterSwitch {
-                runtime: runtime.clone(),
-                role: role.clone(),
-                store: store.clone(),
-                replicas,
-                client: client.clone(),
-                name_servers: name_servers.clone(),
-                elections: member.as_ref().map(ControllerElector::elections),
-                busy: Default::default(),
-                stops: Default::default(),
-            })
-        });
+            let elections = member.as_ref().map(ControllerElector::elections);
+            switch = Some(MasterSwitch::new(parts.clone(), elections));
+        }
         let admin = raft.as_ref().map(RaftElector::control);
         let serving =
             role_requests::serve(runtime.clone(), requests, role.clone(), switch.clone(), admin);
-        let mut online = serves.subscribe();
-        let acting = ActingMasterTasks::start(runtime, &broker, name_servers, &client, &mut online);
-        let parts = registration::RegistrarDependencies {
-            runtime: runtime.clone(),
-            broker: broker.clone(),
-            client,
-            requests: outbound.registrations.clone(),
-            notices,
-            closed,
-            role: role.clone(),
-        };
-        let registrar = Registrar::start(parts, name_servers.clone(), online);
+        let mut online = parts.serves.subscribe();
+        let acting = ActingMasterTasks::start(&parts, &mut online);
+        let registrar = Registrar::start(parts, notices, online);
         let node = Self {
             broker,
             store: control,
@@ -490,16 +445,6 @@ impl BrokerNode {
         tracing::info!("stopped");
         Ok(())
     }
-}
-
-struct PlannedStart {
-    settings: Arc<Settings>,
-    store_host: SocketAddr,
-    address: String,
-    auth: PeerAuth,
-    group: Option<RaftOptions>,
-    facts: StartFacts,
-    plan: StartPlan,
 }
 
 struct OpenedStore {

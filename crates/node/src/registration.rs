@@ -10,7 +10,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use skua_broker::{Broker, RecentDeletions, Registration};
+use skua_broker::{RecentDeletions, Registration};
 use skua_protocol::json;
 use skua_protocol::request::{
     GetKvConfig, QueryDataVersion, QueryDataVersionResponse, RegisterBrokerResponse,
@@ -22,8 +22,8 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use crate::deletion_notices::DeletionNotices;
 use crate::name_servers::NameServers;
-use crate::role::RoleChanger;
-use crate::runtime::{RpcClient, Runtime, Task};
+use crate::parts::NodeParts;
+use crate::runtime::{Runtime, Task};
 
 /// The time limit for a name server's answer.
 const RPC_TIMEOUT_MS: u64 = 3_000;
@@ -68,19 +68,6 @@ impl RegistrationRequests {
                 runtime.timeout(REGISTRATION_TIMEOUT, done.wait_for(|done| *done >= mine)).await;
         })
     }
-}
-
-/// The parts of the node that registrations use.
-#[derive(Clone)]
-pub(crate) struct RegistrarDependencies {
-    pub runtime: Runtime,
-    pub broker: Arc<Broker>,
-    pub client: RpcClient,
-    /// Notified when a connection of `client` ends.
-    pub closed: Arc<Notify>,
-    pub requests: Arc<RegistrationRequests>,
-    pub notices: DeletionNotices,
-    pub role: Arc<RoleChanger>,
 }
 
 /// One name server.
@@ -157,10 +144,11 @@ struct NameServerLinks {
     all: Vec<NameServerLink>,
     list: NameServers,
     reached: Arc<RegistrationStatus>,
+    notices: DeletionNotices,
 }
 
 impl NameServerLinks {
-    fn follow_list(&mut self, parts: &RegistrarDependencies) {
+    fn follow_list(&mut self, parts: &Arc<NodeParts>) {
         let addrs = self.list.now();
         self.all.retain(|link| addrs.contains(&link.server.addr));
         for addr in addrs {
@@ -173,13 +161,8 @@ impl NameServerLinks {
                 registered: AtomicBool::new(false),
             });
             let (jobs, queue) = mpsc::channel(QUEUED_REGISTRATIONS_MAX);
-            let telling = tell(
-                server.clone(),
-                self.reached.clone(),
-                queue,
-                self.list.resets.clone(),
-                parts.clone(),
-            );
+            let (reached, notices) = (self.reached.clone(), self.notices.clone());
+            let telling = tell(server.clone(), reached, queue, notices, parts.clone());
             self.all.push(NameServerLink { server, jobs, _task: parts.runtime.spawn(telling) });
         }
         let servers = self.all.iter().map(|link| link.server.clone());
@@ -194,7 +177,7 @@ impl NameServerLinks {
 /// The tasks that register a broker.
 pub(crate) struct Registrar {
     reached: Arc<RegistrationStatus>,
-    parts: RegistrarDependencies,
+    parts: Arc<NodeParts>,
     task: Task,
 }
 
@@ -202,22 +185,20 @@ impl Registrar {
     /// Registers the broker at its name servers: first when `serves` becomes true, then after each
     /// change and every `registerNameServerPeriod`.
     pub(crate) fn start(
-        parts: RegistrarDependencies,
-        list: NameServers,
+        parts: Arc<NodeParts>,
+        notices: DeletionNotices,
         mut serves: watch::Receiver<bool>,
     ) -> Self {
-        let is_configured = list.is_configured();
+        let list = parts.name_servers.clone();
         let reached = Arc::new(RegistrationStatus {
             servers: ArcSwap::default(),
-            is_configured,
+            is_configured: list.is_configured(),
             has_registered: false.into(),
         });
-        let mut links = NameServerLinks { all: Vec::new(), list, reached: reached.clone() };
+        let mut links =
+            NameServerLinks { all: Vec::new(), list, reached: reached.clone(), notices };
         links.follow_list(&parts);
-        let keys = &parts.broker.current_settings().broker;
-        let period_ms = keys.register_name_server_period.clamp(10_000, 60_000).unsigned_abs();
-        let period = Duration::from_millis(period_ms.into());
-        let rounds = rounds(parts.clone(), links, period, keys.force_register);
+        let rounds = rounds(parts.clone(), links);
         let pauses = count_pauses(parts.clone(), reached.clone());
         let task = parts.runtime.spawn(async move {
             if serves.wait_for(|serves| *serves).await.is_ok() {
@@ -254,11 +235,11 @@ impl Registrar {
 }
 
 /// Tells a pausing broker in which periods clients could find it and reach it.
-async fn count_pauses(parts: RegistrarDependencies, reached: Arc<RegistrationStatus>) {
-    let RegistrarDependencies { runtime, broker, requests, .. } = &parts;
+async fn count_pauses(parts: Arc<NodeParts>, reached: Arc<RegistrationStatus>) {
+    let NodeParts { runtime, broker, registrations, .. } = &*parts;
     loop {
         while !broker.is_paused() {
-            requests.paused.notified().await;
+            registrations.paused.notified().await;
         }
         let (began, servers) = (runtime.instant(), reached.servers.load_full());
         let mut probes = FuturesUnordered::new();
@@ -276,15 +257,13 @@ async fn count_pauses(parts: RegistrarDependencies, reached: Arc<RegistrationSta
     }
 }
 
-/// Makes a registration after each change and every `period`, and passes it to the tasks of all
+/// Makes a registration after each change and in every period, and passes it to the tasks of all
 /// name servers.
-async fn rounds(
-    parts: RegistrarDependencies,
-    mut links: NameServerLinks,
-    period: Duration,
-    force: bool,
-) {
-    let RegistrarDependencies { runtime, broker, requests, .. } = &parts;
+async fn rounds(parts: Arc<NodeParts>, mut links: NameServerLinks) {
+    let NodeParts { runtime, broker, registrations: requests, settings, .. } = &*parts;
+    let period_ms =
+        settings.broker.register_name_server_period.clamp(10_000, 60_000).unsigned_abs();
+    let (period, force) = (Duration::from_millis(period_ms.into()), settings.broker.force_register);
     let mut retry = RETRY_DELAY;
     let mut whole_due = runtime.instant();
     let mut last_whole = whole_due;
@@ -369,7 +348,7 @@ struct OwnAddresses(Mutex<BTreeMap<String, Vec<SocketAddr>>>);
 
 impl OwnAddresses {
     /// Looks up the new ones of `addrs` in the background, or all if `is_due`.
-    fn resolve(self: &Arc<Self>, parts: &RegistrarDependencies, addrs: Vec<String>, is_due: bool) {
+    fn resolve(self: &Arc<Self>, parts: &NodeParts, addrs: Vec<String>, is_due: bool) {
         let mut known = lock(&self.0);
         known.retain(|addr, _| addrs.contains(addr));
         for addr in addrs {
@@ -377,8 +356,8 @@ impl OwnAddresses {
                 continue;
             }
             known.entry(addr.clone()).or_default();
-            let (own, RegistrarDependencies { runtime, broker, .. }) =
-                (self.clone(), parts.clone());
+            let (own, runtime, broker) =
+                (self.clone(), parts.runtime.clone(), parts.broker.clone());
             parts.runtime.detach(async move {
                 // A failure of DNS must not lock the tools out.
                 let Ok(found) = runtime.network().lookup(&addr).await else { return };
@@ -396,8 +375,8 @@ async fn tell(
     server: Arc<NameServer>,
     reached: Arc<RegistrationStatus>,
     mut jobs: mpsc::Receiver<RegistrationJob>,
-    resets: watch::Sender<()>,
-    parts: RegistrarDependencies,
+    notices: DeletionNotices,
+    parts: Arc<NodeParts>,
 ) {
     let mut was_well = None;
     // False while the name server answers probes but refuses registrations, so that the pauses grow.
@@ -410,7 +389,7 @@ async fn tell(
             job = jobs.recv() => job,
             answers = probe(&server.addr, &parts), if was_well == Some(false) => {
                 if answers && may_hurry {
-                    parts.requests.changed.notify_one();
+                    parts.registrations.changed.notify_one();
                 }
                 may_hurry = !answers;
                 continue;
@@ -432,11 +411,11 @@ async fn tell(
             && has_version(&server.addr, &job, &parts).await;
         let has_entries = is_known && announced == job.deletions;
         if is_whole && !has_entries {
-            resets.send_replace(());
+            parts.name_servers.resets.send_replace(());
         }
         let announce = async {
             let Some(deletions) = job.deletions.clone() else { return false };
-            has_entries || parts.notices.announce(&server.addr, deletions).await
+            has_entries || notices.announce(&server.addr, deletions).await
         };
         let register = async {
             if is_known && may_skip { Ok(()) } else { tell_one(&server.addr, &job, &parts).await }
@@ -462,7 +441,7 @@ async fn tell(
 
 /// After a pause, returns true if the name server gives any answer. This costs far less than a
 /// registration with all topics.
-async fn probe(addr: &str, parts: &RegistrarDependencies) -> bool {
+async fn probe(addr: &str, parts: &NodeParts) -> bool {
     parts.runtime.sleep(PROBE_INTERVAL).await;
     let asked =
         GetKvConfig { namespace: skua_protocol::names::SKUA_NAMESPACE.into(), key: "probe".into() };
@@ -470,7 +449,7 @@ async fn probe(addr: &str, parts: &RegistrarDependencies) -> bool {
 }
 
 /// Whether the name server has this version of the topics. The question also counts as a heartbeat.
-async fn has_version(addr: &str, job: &RegistrationJob, parts: &RegistrarDependencies) -> bool {
+async fn has_version(addr: &str, job: &RegistrationJob, parts: &NodeParts) -> bool {
     let Some(Registration { header, version, .. }) = job.registration.as_deref() else {
         return false;
     };
@@ -484,12 +463,8 @@ async fn has_version(addr: &str, job: &RegistrationJob, parts: &RegistrarDepende
     matches!(asked.await, Ok((QueryDataVersionResponse { changed: false }, _)))
 }
 
-async fn tell_one(
-    addr: &str,
-    job: &RegistrationJob,
-    parts: &RegistrarDependencies,
-) -> anyhow::Result<()> {
-    let RegistrarDependencies { runtime, broker, client, role, .. } = parts;
+async fn tell_one(addr: &str, job: &RegistrationJob, parts: &NodeParts) -> anyhow::Result<()> {
+    let NodeParts { runtime, broker, client, role, .. } = parts;
     let Some(Registration { header, body, .. }) = job.registration.as_deref() else {
         return Ok(());
     };

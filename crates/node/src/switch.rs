@@ -16,19 +16,17 @@ use std::time::Duration;
 
 use skua_broker::{LogCompleteness, MasterAddresses, Role};
 use skua_config::BrokerRole;
-use skua_ha::Replicas;
 use skua_protocol::Command;
 use skua_protocol::names::MASTER_ID;
 use skua_protocol::request::{HandOver, HandOverResponse, TakeOver, TakeOverResponse};
 use skua_protocol::service::BoxFuture;
-use skua_store::Store;
 use tokio::sync::{Mutex, watch};
 
 use crate::elector::controller::ManualElections;
 use crate::last_run::Verdict;
-use crate::name_servers::NameServers;
-use crate::role::{ClosedLog, HandoverError, Promotion, RoleChanger};
-use crate::runtime::{RpcClient, Runtime};
+use crate::parts::NodeParts;
+use crate::role::{ClosedLog, HandoverError, Promotion};
+use crate::runtime::Runtime;
 use crate::text::with_causes;
 use java_takeover::JavaTakeover;
 
@@ -52,26 +50,25 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 pub(crate) struct MasterSwitch {
-    pub runtime: Runtime,
-    pub role: Arc<RoleChanger>,
-    pub store: Arc<Store>,
-    pub replicas: Arc<Replicas>,
-    pub client: RpcClient,
-    pub name_servers: NameServers,
+    parts: Arc<NodeParts>,
     /// Set in controller mode.
-    pub elections: Option<ManualElections>,
+    elections: Option<ManualElections>,
     /// Held while a role is moved.
-    pub busy: Mutex<()>,
+    busy: Mutex<()>,
     /// True when this broker stops.
-    pub stops: watch::Sender<bool>,
+    stops: watch::Sender<bool>,
 }
 
 impl MasterSwitch {
+    pub(crate) fn new(parts: Arc<NodeParts>, elections: Option<ManualElections>) -> Arc<Self> {
+        Arc::new(Self { parts, elections, busy: Mutex::default(), stops: Default::default() })
+    }
+
     /// For a broker that stops. A slave that takes over from RocketMQ gives the routes back, and
     /// forwards until clients have them.
     pub(crate) async fn stop(&self) {
         self.stops.send_replace(true);
-        if self.role.broker.leadership().takeover.is_some() {
+        if self.parts.broker.leadership().takeover.is_some() {
             drop(self.busy.lock().await);
         }
     }
@@ -81,20 +78,21 @@ impl MasterSwitch {
         let _busy = self.busy.try_lock().map_err(|_| "another change of roles is running")?;
         let millis = |ms: Option<i64>| Some(Duration::from_millis(u64::try_from(ms?).ok()?));
         let catch_up = millis(asked.timeout_millis).unwrap_or(CATCH_UP_TIMEOUT);
-        let Self { runtime, role, elections, .. } = self;
+        let NodeParts { runtime, role, broker, store, .. } = &*self.parts;
         if let Some(refresh) = millis(asked.client_refresh_millis)
-            && let Some(master) = role.broker.master_address()
-            && role.broker.role() == Role::Slave(asked.broker_id)
+            && let Some(master) = broker.master_address()
+            && broker.role() == Role::Slave(asked.broker_id)
         {
-            let takeover = JavaTakeover { switch: self, id: asked.broker_id, master };
+            let takeover =
+                JavaTakeover { switch: self, parts: &self.parts, id: asked.broker_id, master };
             return takeover.run(catch_up, refresh).await;
         }
-        if !role.broker.is_master() {
+        if !broker.is_master() {
             return Err("this broker is not the master".to_owned());
         }
-        if let Some(elections) = elections {
+        if let Some(elections) = &self.elections {
             let log = elections.hand_over(asked.broker_id).await?;
-            role.wait_until(RETRY_TIMEOUT, || role.broker.master_address().is_some()).await;
+            role.wait_until(RETRY_TIMEOUT, || broker.master_address().is_some()).await;
             return Ok(HandOverResponse {
                 master_address: asked.slave_address,
                 offset: log.end.0 as i64,
@@ -102,8 +100,7 @@ impl MasterSwitch {
             });
         }
         let (id, slave) = (asked.broker_id, asked.slave_address);
-        self.wait_held(id, catch_up, || self.store.appended().0.saturating_sub(LAG_BYTES_MAX))
-            .await?;
+        self.wait_held(id, catch_up, || store.appended().0.saturating_sub(LAG_BYTES_MAX)).await?;
 
         tracing::info!(slave = id, "requests wait while the role of master moves to the slave");
         match role.hand_over(|log| self.appoint((id, &slave), log)).await {
@@ -111,7 +108,7 @@ impl MasterSwitch {
                 let (ha, address) = (Some(taken.ha_address.to_string()), Some(slave.to_string()));
                 role.set_master(None, MasterAddresses { ha, address });
                 role.follow(id).await;
-                let waited_millis = self.runtime.elapsed(log.since).as_millis() as i64;
+                let waited_millis = runtime.elapsed(log.since).as_millis() as i64;
                 tracing::info!(master = %slave, waited_millis, "the role was moved");
                 Ok(HandOverResponse {
                     master_address: slave,
@@ -142,11 +139,11 @@ impl MasterSwitch {
         if !log.was_idle {
             return Err(HandoverError::NothingDone("earlier requests do not end".to_owned()));
         }
-        let held = self.wait_held(id, log.time_left(&self.runtime), || log.end.0).await;
+        let held = self.wait_held(id, log.time_left(&self.parts.runtime), || log.end.0).await;
         held.map_err(HandoverError::NothingDone)?;
-        let kind = self.role.broker.current_settings().store.broker_role;
+        let kind = self.parts.broker.current_settings().store.broker_role;
         let take_over = TakeOver {
-            master_address: self.role.broker.unregistration().broker_addr,
+            master_address: self.parts.broker.unregistration().broker_addr,
             offset: log.end.0 as i64,
             broker_role: text(kind).into(),
         };
@@ -175,11 +172,10 @@ impl MasterSwitch {
         limit: Duration,
         wanted: impl Fn() -> u64,
     ) -> Result<(), String> {
-        let runtime = &self.runtime;
+        let NodeParts { runtime, store, replicas, .. } = &*self.parts;
         let began = runtime.instant();
         loop {
-            let end = self.store.appended().0;
-            let views = self.replicas.views(end);
+            let views = replicas.views(store.appended().0);
             let slave = views.iter().find(|view| view.progress.broker_id == Some(id));
             let held = slave.and_then(|slave| slave.progress.acked);
             let wanted = wanted();
@@ -211,8 +207,7 @@ impl MasterSwitch {
     /// Does the slave's part. If the question is repeated, the answer is the same.
     pub(crate) async fn take_over(&self, asked: TakeOver) -> Result<TakeOverResponse, String> {
         let _busy = self.busy.lock().await;
-        let (runtime, role) = (&self.runtime, &self.role);
-        let broker = role.broker.clone();
+        let NodeParts { runtime, role, broker, store, .. } = &*self.parts;
         let answer = TakeOverResponse { ha_address: broker.ha_address().into() };
         if let Some(elections) = &self.elections {
             // The master is about to ask the controller to elect this broker.
@@ -226,7 +221,7 @@ impl MasterSwitch {
             }
             Role::Slave(id) => id,
         };
-        let (held, end) = (self.store.appended().0, asked.offset as u64);
+        let (held, end) = (store.appended().0, asked.offset as u64);
         if held != end {
             return Err(format!("the slave's log ends at {held}, the master's at {end}"));
         }
@@ -248,11 +243,12 @@ impl MasterSwitch {
 
     /// Asks the other broker to change its role, again and again while the result is not known.
     async fn ask(&self, addr: &str, request: Command) -> Result<Command, HandoverError> {
-        let began = self.runtime.instant();
+        let NodeParts { runtime, client, .. } = &*self.parts;
+        let began = runtime.instant();
         // A refusal says nothing about an earlier attempt that had no answer.
         let mut has_open_attempt = false;
         loop {
-            let cause = match self.client.call(addr, request.clone(), RESPONSE_TIMEOUT_MS).await {
+            let cause = match client.call(addr, request.clone(), RESPONSE_TIMEOUT_MS).await {
                 Ok(answer) if answer.code == 0 => return Ok(answer),
                 Ok(answer) => format!("{addr}: {}", answer.remark.unwrap_or_default()),
                 Err(error) => {
@@ -263,10 +259,10 @@ impl MasterSwitch {
             if !has_open_attempt {
                 return Err(HandoverError::NothingDone(cause));
             }
-            if self.runtime.elapsed(began) > RETRY_TIMEOUT {
+            if runtime.elapsed(began) > RETRY_TIMEOUT {
                 return Err(HandoverError::Unknown(cause));
             }
-            self.runtime.sleep(RETRY_DELAY).await;
+            runtime.sleep(RETRY_DELAY).await;
         }
     }
 
@@ -274,21 +270,21 @@ impl MasterSwitch {
     async fn become_master(&self, kind: BrokerRole, id: i64) -> Result<BoxFuture<()>, String> {
         let promotion = Promotion {
             // The log gets the epoch after its last one, if that is later.
-            epoch: Some(self.role.broker.leadership().epoch.saturating_add(1)),
+            epoch: Some(self.parts.broker.leadership().epoch.saturating_add(1)),
             succession: LogCompleteness::Clean,
             slaves_come_ms: Some(SLAVE_CONNECT_TIMEOUT_MS),
         };
         // After a power cut, a master with a shorter log would make the other broker truncate its own.
-        let (store, last_run) = (self.store.clone(), self.role.last_run.clone());
+        let (store, last_run) = (self.parts.store.clone(), self.parts.role.last_run.clone());
         let flush = move |_: &Runtime| store.flush_now().map(|()| last_run.set(Verdict::Complete));
-        let flushed = self.runtime.spawn_blocking(flush).await;
+        let flushed = self.parts.runtime.spawn_blocking(flush).await;
         flushed.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
         if let Err(cause) = self.save(kind, MASTER_ID).await {
             // The write may have failed only at its last sync.
             let _ = self.save(BrokerRole::Slave, id).await;
             return Err(cause);
         }
-        let error = match self.role.promote(promotion, || Ok(())).await {
+        let error = match self.parts.role.promote(promotion, || Ok(())).await {
             Ok(registered) => return Ok(registered),
             Err(error) => error,
         };
@@ -298,15 +294,15 @@ impl MasterSwitch {
             if !std::mem::replace(&mut has_failed, true) {
                 skua_coverage::error!(error, "the role of slave cannot be saved again");
             }
-            self.runtime.sleep(RETRY_DELAY).await;
+            self.parts.runtime.sleep(RETRY_DELAY).await;
         }
         Err(with_causes(&error))
     }
 
     /// Saves the role for the next start.
     async fn save(&self, kind: BrokerRole, id: i64) -> Result<(), String> {
-        let broker = self.role.broker.clone();
-        let saved = self.runtime.spawn_blocking(move |_| broker.note_role(kind, id)).await;
+        let broker = self.parts.broker.clone();
+        let saved = self.parts.runtime.spawn_blocking(move |_| broker.note_role(kind, id)).await;
         saved.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
 }

@@ -16,7 +16,7 @@ pub(super) async fn cut(
     at: u64,
     has_followed: bool,
 ) -> TruncationPoint {
-    let is_visible = at < shared.store.confirmed().0;
+    let is_visible = at < shared.parts.store.confirmed().0;
     // After a start, the broker does not know how far its log was confirmed.
     if (is_visible || !log.is_complete()) && !may_cut_confirmed(shared, at, has_followed) {
         let why = "this may be the only copy of acknowledged messages; slaveRefill=DIVERGED moves \
@@ -24,7 +24,7 @@ pub(super) async fn cut(
         return TruncationPoint::Refused(Some(why.to_owned()));
     }
     let changing = log.changing.clone().lock_owned().await;
-    let (runtime, shared, log) = (&shared.runtime, shared.clone(), log.clone());
+    let (runtime, shared, log) = (&shared.parts.runtime, shared.clone(), log.clone());
     // A task of its own finishes the cut even if the broker's role changes meanwhile.
     let cutting = async move {
         if !is_visible {
@@ -47,8 +47,8 @@ async fn cut_invisible(
     log: Arc<EpochLog>,
     at: u64,
 ) -> Result<TruncationPoint, DisconnectReason> {
-    let root = PathBuf::from(&shared.settings.store.store_path_root_dir);
-    let runtime = shared.runtime.clone();
+    let root = PathBuf::from(&shared.parts.settings.store.store_path_root_dir);
+    let runtime = shared.parts.runtime.clone();
     truncation::blocking(shared, move |store| {
         let end = store.appended().0;
         let disk = &**runtime.disk();
@@ -70,9 +70,9 @@ async fn cut_invisible(
 /// True if `slaveRefill` allows the removal of confirmed records. A master that has lost its log must
 /// not make its slaves lose theirs.
 fn may_cut_confirmed(shared: &ReplicationState, at: u64, has_followed: bool) -> bool {
-    match shared.settings.store.slave_refill {
+    match shared.parts.settings.store.slave_refill {
         SlaveRefill::Never => false,
-        SlaveRefill::Behind => has_followed || at > shared.store.min_physical_offset().0,
+        SlaveRefill::Behind => has_followed || at > shared.parts.store.min_physical_offset().0,
         SlaveRefill::Diverged => true,
     }
 }

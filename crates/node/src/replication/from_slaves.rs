@@ -30,7 +30,6 @@ use skua_protocol::names::MASTER_ID;
 use skua_protocol::request::{GetBrokerClusterInfo, QueryDataVersion};
 use skua_protocol::{Command, ReplicaSetId, ResponseCode, json};
 use skua_store::Store;
-use tokio::sync::watch;
 
 use super::link::DisconnectReason;
 use super::pair_epoch::PeerEpochs;
@@ -39,6 +38,7 @@ use super::slave::SlaveReplicator;
 use super::{ReplicationState, tables};
 use crate::last_run::Verdict;
 use crate::name_server_entry::NameServerEntry;
+use crate::parts::NodeParts;
 use crate::repair_peers::LocalBroker;
 use crate::replica_set::{REPLICA_SET_ID_FILE, id_at};
 use crate::role::Promotion;
@@ -226,34 +226,22 @@ impl SlaveDiscovery {
 }
 
 /// Fetches the missing records and then lets the broker serve. Sets `serves` to true when it does.
-pub(super) async fn run(
-    shared: Arc<ReplicationState>,
-    lacks: MissingLog,
-    claim: EpochClaim,
-    serves: Arc<watch::Sender<bool>>,
-) {
-    let runtime = &shared.runtime;
-    let broker = shared.broker.clone();
-    let before = shared.store.appended();
-    let (slaves, asked) = (&shared.slaves, BTreeSet::new());
-    let mut completion = LogRecoveryFromSlaves {
-        shared: &shared,
-        slaves,
-        lacks,
-        claim,
-        asked,
-        must: slaves.is_filling(),
-    };
+pub(super) async fn run(shared: Arc<ReplicationState>, lacks: MissingLog, claim: EpochClaim) {
+    let parts = &*shared.parts;
+    let NodeParts { runtime, broker, store, role, slaves, serves, .. } = parts;
+    let (before, asked, must) = (store.appended(), BTreeSet::new(), slaves.is_filling());
+    let mut completion =
+        LogRecoveryFromSlaves { shared: &shared, parts, lacks, claim, asked, must };
     completion.take_all().await;
     let promotion = Promotion {
         epoch: completion.check_epoch().await.or(Some(0)),
-        succession: shared.role.last_run.succession(),
+        succession: role.last_run.succession(),
         // The slaves that were asked will follow in a moment.
         slaves_come_ms: (!completion.asked.is_empty()).then_some(SLAVE_CONNECT_TIMEOUT_MS),
     };
     let mut said = String::new();
     // This broker registers with the name servers as soon as it serves.
-    while let Err(error) = shared.role.promote(promotion, || Ok(())).await.map(drop) {
+    while let Err(error) = role.promote(promotion, || Ok(())).await.map(drop) {
         let error = crate::text::with_causes(&error);
         if std::mem::replace(&mut said, error.clone()) != error {
             skua_coverage::error!(error, "this master cannot serve yet");
@@ -262,12 +250,12 @@ pub(super) async fn run(
     }
     broker.set_slave_view(SlaveLinkStatus::default());
     serves.send_replace(true);
-    tracing::info!(from = before.0, to = shared.store.appended().0, "this master serves");
+    tracing::info!(from = before.0, to = store.appended().0, "this master serves");
 }
 
 struct LogRecoveryFromSlaves<'a> {
     shared: &'a Arc<ReplicationState>,
-    slaves: &'a SlaveDiscovery,
+    parts: &'a NodeParts,
     lacks: MissingLog,
     claim: EpochClaim,
     /// Slaves that have no more records to give.
@@ -278,7 +266,7 @@ struct LogRecoveryFromSlaves<'a> {
 
 impl LogRecoveryFromSlaves<'_> {
     async fn take_all(&mut self) {
-        let runtime = &self.shared.runtime;
+        let runtime = &self.parts.runtime;
         if self.lacks == MissingLog::Unknown {
             let Some(lacks) = self.wait_for_name_server().await else { return };
             self.lacks = lacks;
@@ -292,8 +280,8 @@ impl LogRecoveryFromSlaves<'_> {
         let mut said: Option<Instant> = None;
         let (mut has_lost, mut has_heard, mut warned) = (false, false, None);
         loop {
-            let before = self.shared.store.appended();
-            let addrs = self.slaves.addresses().await;
+            let before = self.parts.store.appended();
+            let addrs = self.parts.slaves.addresses().await;
             if addrs.is_some() && !std::mem::replace(&mut has_heard, true) {
                 // If the name servers were lost together with the master, the slaves register again
                 // within seconds.
@@ -301,7 +289,7 @@ impl LogRecoveryFromSlaves<'_> {
             }
             if has_heard {
                 // An operator can lower the key during the wait.
-                let ms = self.shared.broker.current_settings().broker.max_wait_for_replicas_ms;
+                let ms = self.parts.broker.current_settings().broker.max_wait_for_replicas_ms;
                 limit = Duration::from_millis(ms.unsigned_abs());
             }
             for addr in addrs.unwrap_or_default() {
@@ -330,14 +318,14 @@ impl LogRecoveryFromSlaves<'_> {
                     Err(_) => {}
                 }
             }
-            if self.shared.store.appended() > before {
+            if self.parts.store.appended() > before {
                 // A slave that sends its log is not late, even if its connection has ended.
                 began = runtime.instant();
             }
             let is_done = self.asked.len() >= needed;
             let is_late = runtime.elapsed(began) > limit;
             if self.lacks == MissingLog::Everything && !self.must && !is_done {
-                has_lost = self.slaves.has_lost_store().await != Some(false);
+                has_lost = self.parts.slaves.has_lost_store().await != Some(false);
                 if has_lost
                     && is_late
                     && warned.is_none_or(|at| runtime.elapsed(at) > WARN_INTERVAL)
@@ -361,24 +349,24 @@ impl LogRecoveryFromSlaves<'_> {
 
     /// Waits until a name server says whether this empty master may lack messages.
     async fn wait_for_name_server(&self) -> Option<MissingLog> {
-        let ReplicationState { runtime, store, connected, .. } = &**self.shared;
+        let NodeParts { runtime, store, slaves, role, .. } = self.parts;
         let mut said: Option<Instant> = None;
         loop {
             if said.is_none_or(|said| runtime.elapsed(said) > WARN_INTERVAL) {
                 said = Some(runtime.instant());
                 skua_coverage::warn!(
-                    namesrvAddr = self.slaves.own.name_servers.now().join(";"),
+                    namesrvAddr = self.parts.name_servers.now().join(";"),
                     "the store of this master is empty, and no name server answers. This broker takes \
                      no requests until one does, because the name servers know whether a slave has \
                      its messages. Start a name server, or correct namesrvAddr"
                 );
             }
             runtime.sleep(POLL_INTERVAL).await;
-            let facts = self.slaves.read_facts(store, None, false).await;
-            let lacks = facts.missing_log(self.is_empty(), self.shared.role.last_run.verdict());
+            let facts = slaves.read_facts(store, None, false).await;
+            let lacks = facts.missing_log(self.is_empty(), role.last_run.verdict());
             if lacks != Some(MissingLog::Unknown) {
                 // A name server that has lost its disk may not know a slave that has connected here.
-                let may_have_slave = connected.notified().now_or_never();
+                let may_have_slave = self.shared.connected.notified().now_or_never();
                 return lacks.or(may_have_slave.map(|()| MissingLog::Everything));
             }
         }
@@ -387,8 +375,8 @@ impl LogRecoveryFromSlaves<'_> {
     /// Decides about the epoch again, because further replicas may answer by now. Does not return if
     /// this broker must not be master.
     async fn check_epoch(&self) -> Option<i64> {
-        let ReplicationState { runtime, slaves, peers, replica_set, .. } = &**self.shared;
-        let epochs = PeerEpochs::ask(slaves, peers, replica_set, &[]).await;
+        let NodeParts { runtime, slaves, peers, .. } = self.parts;
+        let epochs = PeerEpochs::ask(slaves, peers, &self.shared.replica_set, &[]).await;
         match self.claim.decide(epochs, runtime.now()) {
             Ok(epoch) => return epoch,
             Err(other) => other.give_way(self.shared).await,
@@ -397,11 +385,11 @@ impl LogRecoveryFromSlaves<'_> {
     }
 
     fn is_empty(&self) -> bool {
-        self.shared.store.appended() == self.shared.store.min_physical_offset()
+        self.parts.store.appended() == self.parts.store.min_physical_offset()
     }
 
     fn refuse(&self, addr: &str, error: &str) {
-        let filling = self.slaves.own.root().join(FILL_MARKER_FILE);
+        let filling = self.parts.slaves.own.root().join(FILL_MARKER_FILE);
         let why = format!(
             "the store of this master is empty or incomplete, but its slave {addr} has messages. This \
              broker takes no requests, because nobody would get those messages any more: {error}. \
@@ -420,7 +408,7 @@ impl LogRecoveryFromSlaves<'_> {
             "the store of this master is empty, but the name servers know that it had a slave. This \
              broker takes no requests until that slave answers, because it may have messages. Start \
              the slave. If it is gone for good, run `{}`",
-            self.slaves.had_slaves.how_to_remove()
+            self.parts.slaves.had_slaves.how_to_remove()
         ));
     }
 
@@ -428,22 +416,18 @@ impl LogRecoveryFromSlaves<'_> {
         skua_coverage::error!("{why}");
         let mut view = SlaveLinkStatus::default();
         (view.error, view.diverged) = (Some(why), true);
-        self.shared.broker.set_slave_view(view);
+        self.parts.broker.set_slave_view(view);
     }
 
     /// Fetches the records after the end of this log from the slave, if the logs are equal up to
     /// there.
     async fn take(&mut self, addr: &str) -> anyhow::Result<()> {
-        let runtime = &self.shared.runtime;
-        let store = self.shared.store.clone();
+        let NodeParts { runtime, store, role, client, slaves, .. } = self.parts;
         let was_empty = self.is_empty();
-        let survey = survey(&self.slaves.client, addr, LOG_QUERY_TIMEOUT_MS).await?;
+        let survey = survey(client, addr, LOG_QUERY_TIMEOUT_MS).await?;
         let set = self.shared.replica_set.clone();
-        let id = if survey.is_skua {
-            id_at(&self.slaves.client, addr, LOG_QUERY_TIMEOUT_MS).await?
-        } else {
-            None
-        };
+        let id =
+            if survey.is_skua { id_at(client, addr, LOG_QUERY_TIMEOUT_MS).await? } else { None };
         // An operator decides whether an empty store is filled, whatever its id is.
         if !was_empty && let Some((own, other)) = ReplicaSetId::conflict(set.id(), id) {
             bail!("it belongs to replica set {other}, but this master to replica set {own}");
@@ -457,8 +441,8 @@ impl LogRecoveryFromSlaves<'_> {
         }
         if self.lacks == MissingLog::Everything {
             self.must = true;
-            ensure!(self.slaves.is_filling(), "an operator must decide");
-            block_in_place(|| runtime.disk().sync_dir(self.slaves.own.root()))?;
+            ensure!(slaves.is_filling(), "an operator must decide");
+            block_in_place(|| runtime.disk().sync_dir(slaves.own.root()))?;
         }
         let last_file = survey.end - survey.end % store.commit_log_file_size();
         if was_empty && !survey.is_skua && survey.min < last_file {
@@ -470,7 +454,7 @@ impl LogRecoveryFromSlaves<'_> {
         // A copy of the successor's epoch would make this master its equal.
         self.check_epoch().await;
         // This store is old or lost, and the real one may have had more than this slave.
-        let last_run = self.shared.role.last_run.clone();
+        let last_run = role.last_run.clone();
         runtime.spawn_blocking(move |_| last_run.note_behind()).await?;
         let from = if was_empty { survey.min } else { store.appended().0 };
         if self.must {
@@ -485,7 +469,7 @@ impl LogRecoveryFromSlaves<'_> {
         let mut slave = SlaveReplicator::of_master(self.shared.clone(), addr);
         let end = tokio::select! {
             biased;
-            _ = self.shared.role.wait_until(Duration::MAX, || store.appended().0 >= survey.end) => None,
+            _ = role.wait_until(Duration::MAX, || store.appended().0 >= survey.end) => None,
             (end, _) = slave.connection(&survey.ha) => Some(end),
         };
         match end {
@@ -501,11 +485,9 @@ impl LogRecoveryFromSlaves<'_> {
         let to = store.appended();
         if self.must {
             store.flushed(to).await?;
-            self.shared.role.wait_until(Duration::MAX, || store.dispatched() >= to).await;
+            role.wait_until(Duration::MAX, || store.dispatched() >= to).await;
             tables::complete_from(self.shared, addr, survey.is_skua).await?;
-            block_in_place(|| {
-                runtime.disk().remove(&self.slaves.own.root().join(FILL_MARKER_FILE))
-            })?;
+            block_in_place(|| runtime.disk().remove(&slaves.own.root().join(FILL_MARKER_FILE)))?;
             self.must = false;
         }
         skua_coverage::warn!(slave = addr, from, to = to.0, "the log was completed from a slave");

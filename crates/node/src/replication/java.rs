@@ -55,7 +55,7 @@ pub(super) async fn compare(
     own: LogRange,
     master: &mut Option<LogRange>,
 ) -> Result<(), DisconnectReason> {
-    let runtime = &shared.runtime;
+    let runtime = &shared.parts.runtime;
     let mut from = own.end.saturating_sub(COMPARED_TAIL_LEN).max(own.min);
     let client = runtime.client();
     // Equal bytes are enough to follow, so replication needs no answer from this port.

@@ -46,7 +46,8 @@ pub(super) async fn connect(
     shared: &ReplicationState,
     addr: &str,
 ) -> Result<(Box<dyn Stream>, SocketAddr), DisconnectReason> {
-    shared.runtime.network().connect(addr, CONNECT_TIMEOUT).await.map_err(|error| match error {
+    shared.parts.runtime.network().connect(addr, CONNECT_TIMEOUT).await.map_err(|error| match error
+    {
         DialError::Lookup(why) => DisconnectReason::NoAddress(addr.to_owned(), why.to_string()),
         DialError::Connect(error) => error.into(),
         DialError::Timeout => DisconnectReason::ConnectTimeout,
@@ -59,8 +60,8 @@ pub(super) async fn tail(
     from: u64,
     end: u64,
 ) -> Result<u32, DisconnectReason> {
-    let runtime = &shared.runtime;
-    let (store, len) = (shared.store.clone(), (end - from) as usize);
+    let runtime = &shared.parts.runtime;
+    let (store, len) = (shared.parts.store.clone(), (end - from) as usize);
     let read = runtime.spawn_blocking(move |_| store.log_bytes(PhysicalOffset(from), len));
     let bytes = read.await.map_err(std::io::Error::other)??;
     Ok(checksum(&bytes))

@@ -19,6 +19,7 @@ use skua_remoting::canonical;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::{ReplicationState, entry_key, reverse_group, write_or_flush};
+use crate::parts::NodeParts;
 use crate::peer_connections::{PeerConnections, PeerPermit};
 use crate::repair_peers::note_copy;
 use crate::runtime::{AcceptedConnection, Listener, Stream, Task};
@@ -29,15 +30,15 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const WRITE_BYTES_MAX: usize = 256 << 10;
 
 pub(super) async fn listen(shared: Arc<ReplicationState>, listener: Box<dyn Listener>) {
-    let runtime = &shared.runtime;
+    let NodeParts { runtime, broker, replicas, java_slaves, .. } = &*shared.parts;
     // All connections end with this task.
     let mut links = Vec::new();
     let permits = Arc::<PeerConnections>::default();
     let mut serves = AllowedPeer::Slaves;
     loop {
         links.retain_mut(Task::is_running);
-        let changed = shared.broker.role_changed();
-        let role = shared.broker.role();
+        let changed = broker.role_changed();
+        let role = broker.role();
         let to = match role {
             Role::Master => Some(AllowedPeer::Slaves),
             Role::Slave(_) => Some(AllowedPeer::Master),
@@ -60,8 +61,8 @@ pub(super) async fn listen(shared: Arc<ReplicationState>, listener: Box<dyn List
             Ok(_) if to.is_none() => {}
             Ok(accepted) => {
                 let addr = canonical(accepted.remote);
-                let is_known = shared.replicas.trusted(addr.ip()) > 0
-                    || shared.java_slaves.contain(addr.ip(), runtime.now());
+                let is_known = replicas.trusted(addr.ip()) > 0
+                    || java_slaves.contain(addr.ip(), runtime.now());
                 let Some(permit) = permits.enter(addr.ip(), is_known) else {
                     skua_coverage::warn!(%addr, "a replication connection was refused, because slaves have all places");
                     continue;
@@ -94,17 +95,17 @@ async fn admits(
     addr: SocketAddr,
     local: SocketAddr,
 ) -> anyhow::Result<AdmissionPolicy> {
-    let runtime = &shared.runtime;
+    let NodeParts { runtime, broker, auth, java_slaves, .. } = &*shared.parts;
     let is_known = || {
         let from = addr.ip();
-        shared.java_slaves.contain(from, runtime.now()) || shared.broker.authorizer().is_white(from)
+        java_slaves.contain(from, runtime.now()) || broker.authorizer().is_white(from)
     };
-    if !shared.auth.guarded || is_known() {
+    if !auth.guarded || is_known() {
         return Ok(AdmissionPolicy::Anyone);
     }
     // Behind port forwarding, slaves connect to the address that name servers give them.
-    let named = runtime.network().lookup(&shared.broker.ha_address()).await.into_iter().flatten();
-    let further = shared.broker.authorizer().own_addresses().iter().map(|own| own.ip());
+    let named = runtime.network().lookup(&broker.ha_address()).await.into_iter().flatten();
+    let further = broker.authorizer().own_addresses().iter().map(|own| own.ip());
     let further = further.map(|ip| SocketAddr::new(ip, local.port()));
     let own: BTreeSet<SocketAddr> = named.chain(further).chain([local]).map(canonical).collect();
     let keys: Vec<ReplicationKey> =
@@ -118,7 +119,7 @@ async fn admits(
 }
 
 fn rules(shared: &ReplicationState, to: AllowedPeer, admits: AdmissionPolicy) -> MasterLinkOptions {
-    let settings = shared.broker.current_settings();
+    let settings = shared.parts.broker.current_settings();
     let store = &settings.store;
     let flow = store.ha_flow_control_enable.then_some(store.max_ha_transfer_byte_in_second);
     MasterLinkOptions {
@@ -131,7 +132,7 @@ fn rules(shared: &ReplicationState, to: AllowedPeer, admits: AdmissionPolicy) ->
             // A slave that takes this broker for the master must not follow it.
             AllowedPeer::Master => reverse_group(shared.group),
         },
-        file_size: shared.store.commit_log_file_size(),
+        file_size: shared.parts.store.commit_log_file_size(),
         admits,
     }
 }
@@ -142,7 +143,7 @@ async fn serve(
     accepted: AcceptedConnection,
     permit: &PeerPermit,
 ) {
-    let runtime = &shared.runtime;
+    let NodeParts { runtime, broker, store, replicas, .. } = &*shared.parts;
     let (addr, local) = (canonical(accepted.remote), accepted.local);
     let stream = match runtime.timeout(HANDSHAKE_TIMEOUT, accepted.stream).await {
         Ok(Ok(stream)) => stream,
@@ -156,9 +157,9 @@ async fn serve(
         }
     };
     let ended = run(&shared, to, stream, (addr, local), permit).await;
-    shared.broker.slaves_changed();
+    broker.slaves_changed();
     // After a power cut, this slave may not be there to give its records back.
-    let flushed = shared.store.flushed(shared.store.appended());
+    let flushed = store.flushed(store.appended());
     runtime.detach(async move { drop(flushed.await) });
     if to == AllowedPeer::Master {
         shared.master_asked.notify_waiters();
@@ -180,7 +181,7 @@ async fn serve(
         skua_coverage::info!(%addr, trouble = %link_error, "the master cannot use the log of this slave");
     } else if link_error.is_divergence() {
         // Logged once, not at each attempt of the slave.
-        if shared.replicas.note_diverged(addr.ip(), &link_error.to_string()) {
+        if replicas.note_diverged(addr.ip(), &link_error.to_string()) {
             skua_coverage::error!(%addr, trouble = %link_error, "a slave was refused because its log differs; it has no valid copy");
         }
     } else {
@@ -196,13 +197,13 @@ async fn run(
     (addr, local): (SocketAddr, SocketAddr),
     permit: &PeerPermit,
 ) -> std::io::Result<LinkError> {
-    let runtime = &shared.runtime;
+    let NodeParts { runtime, broker, store, settings, replicas, slaves, .. } = &*shared.parts;
     // After a start nothing counts as flushed yet. Without this wait the other broker would seem to
     // have the longer log.
-    let end = shared.store.appended();
-    shared.store.flushed(end).await.map_err(std::io::Error::other)?;
-    let trusted = shared.replicas.trusted(addr.ip());
-    let replica = (to == AllowedPeer::Slaves).then(|| shared.replicas.connected(addr));
+    let end = store.appended();
+    store.flushed(end).await.map_err(std::io::Error::other)?;
+    let trusted = replicas.trusted(addr.ip());
+    let replica = (to == AllowedPeer::Slaves).then(|| replicas.connected(addr));
     let mut holder = None;
     let admits = admits(shared, addr, local).await.map_err(std::io::Error::other)?;
     let mut link = MasterLink::new(rules(shared, to, admits), trusted, runtime.monotonic())
@@ -238,10 +239,10 @@ async fn run(
                 MasterAction::Write(bytes) => pending.extend_from_slice(&bytes),
                 MasterAction::Transfer { header, offset, len } => {
                     if replica.is_some() && epoch_log.is_none() && holder.is_none() {
-                        let settings = shared.settings.clone();
+                        let settings = settings.clone();
                         let noted = runtime.spawn_blocking(move |it| note_copy(it, &settings));
                         noted.await?.map_err(std::io::Error::other)?;
-                        holder = Some(runtime.spawn(shared.slaves.clone().keep_had_slaves()));
+                        holder = Some(runtime.spawn(slaves.clone().keep_had_slaves()));
                     }
                     let bytes = log_bytes(shared, offset, len).await?;
                     pending.extend_from_slice(&header);
@@ -273,7 +274,7 @@ async fn run(
             bytes_per_second: rate.last(now),
         };
         let twins = replica.as_ref().and_then(|replica| replica.update(progress));
-        shared.broker.slaves_changed();
+        broker.slaves_changed();
         if let Some(DuplicateBrokerId { broker_id, one, other }) = twins {
             skua_coverage::error!(
                 broker_id,
@@ -289,7 +290,7 @@ async fn run(
             if let Some(start) = link.requested().filter(|_| link.reported() == Some(0))
                 && link.broker_id().is_some()
             {
-                shared.broker.slave_begins_at(PhysicalOffset(start));
+                broker.slave_begins_at(PhysicalOffset(start));
             }
             tracing::info!(%addr, from = link.sent(), broker_id = link.broker_id(), "a slave follows");
         }
@@ -331,16 +332,19 @@ impl Drop for SleepGuard<'_> {
 
 /// The part of the log that slaves may have. With `SYNC_FLUSH` that is only what is on the disk.
 fn span(shared: &ReplicationState) -> LogRange {
-    LogRange { min: shared.store.min_physical_offset().0, end: shared.store.copyable().0 }
+    LogRange {
+        min: shared.parts.store.min_physical_offset().0,
+        end: shared.parts.store.copyable().0,
+    }
 }
 
 async fn log_bytes(shared: &ReplicationState, offset: u64, len: usize) -> std::io::Result<Bytes> {
-    let runtime = &shared.runtime;
+    let NodeParts { runtime, store, .. } = &*shared.parts;
     let offset = PhysicalOffset(offset);
-    match shared.store.log_bytes_now(offset, len) {
+    match store.log_bytes_now(offset, len) {
         Ok(Some(bytes)) => Ok(bytes),
         Ok(None) => {
-            let store = shared.store.clone();
+            let store = store.clone();
             let read = runtime.spawn_blocking(move |_| store.log_bytes(offset, len));
             read.await.map_err(std::io::Error::other)?.map_err(std::io::Error::other)
         }

@@ -19,23 +19,18 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use anyhow::Context;
 use bytes::BytesMut;
-use skua_broker::{Broker, Role, SlaveLinkStatus};
-use skua_config::Settings;
-use skua_ha::{Replicas, ReplicationKey, wire};
+use skua_broker::{Role, SlaveLinkStatus};
+use skua_ha::{ReplicationKey, wire};
 use skua_remoting::canonical;
-use skua_store::Store;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, watch};
 
-use crate::java_slaves::JavaSlaves;
-use crate::peer_auth::PeerAuth;
-use crate::repair_peers::RepairPeers;
+use crate::parts::NodeParts;
 use crate::replica_set::ReplicaSet;
-use crate::role::RoleChanger;
-use crate::runtime::{Runtime, Task};
+use crate::runtime::Task;
 use crate::start_plan::EpochClaim;
 pub(crate) use epoch_log::EpochLog;
-use from_slaves::{MissingLog, SlaveDiscovery};
+use from_slaves::MissingLog;
 
 /// News about the master from the link to it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -51,27 +46,18 @@ pub(super) struct MasterLinkStatus {
 
 /// The state that all replication tasks share.
 struct ReplicationState {
-    role: Arc<RoleChanger>,
-    broker: Arc<Broker>,
-    store: Arc<Store>,
-    settings: Arc<Settings>,
-    replicas: Arc<Replicas>,
+    parts: Arc<NodeParts>,
     group: u64,
     replica_set: Arc<ReplicaSet>,
     grown: AppendNotifier,
-    auth: PeerAuth,
-    runtime: Runtime,
     /// Notified when the store must be replaced or truncated, which only a start can do. Also
     /// notified when this master was replaced.
     restart: Notify,
-    slaves: SlaveDiscovery,
-    peers: Arc<RepairPeers>,
     /// Notified when the master of this slave has asked for the end of the slave's log. A master
     /// does that when it starts.
     master_asked: Notify,
     /// Notified at each connection to the replication port.
     connected: Notify,
-    java_slaves: Arc<JavaSlaves>,
     /// `None` outside of controller mode.
     epoch_log: Option<Arc<EpochLog>>,
     /// This slave was empty, and does not know yet where the queues continue whose messages have all
@@ -82,7 +68,7 @@ struct ReplicationState {
 /// The key by which a slave proves to the master at `to` that it has the brokers' account. `None` if
 /// this broker has no account. A server at another address cannot use the proof at the master.
 fn entry_key(shared: &ReplicationState, to: SocketAddr) -> Option<ReplicationKey> {
-    let account = shared.auth.account.as_ref()?;
+    let account = shared.parts.auth.account.as_ref()?;
     Some(ReplicationKey(account.prove("replication", &[canonical(to).to_string().as_bytes()])))
 }
 
@@ -108,19 +94,6 @@ impl AppendNotifier {
     }
 }
 
-/// How a master starts. If its log misses nothing, it serves at once.
-pub(crate) struct MasterStart {
-    pub auth: PeerAuth,
-    pub slaves: SlaveDiscovery,
-    pub peers: Arc<RepairPeers>,
-    pub lacks: Option<(MissingLog, EpochClaim)>,
-    /// Set to true when the broker serves in its role.
-    pub serves: Arc<watch::Sender<bool>>,
-    pub java_slaves: Arc<JavaSlaves>,
-    pub epoch_log: Option<Arc<EpochLog>>,
-    pub replica_set: Arc<ReplicaSet>,
-}
-
 /// The replication tasks of a broker. They end when this is dropped.
 pub(crate) struct Replication {
     _tasks: Vec<Task>,
@@ -129,40 +102,28 @@ pub(crate) struct Replication {
 
 impl Replication {
     /// Starts a listener, which serves slaves while the broker is a master, and a link to the
-    /// master for the time when the broker is a slave.
+    /// master for the time when the broker is a slave. A master whose log `lacks` nothing serves at
+    /// once.
     pub(crate) fn start(
-        runtime: &Runtime,
-        role: Arc<RoleChanger>,
-        store: Arc<Store>,
-        settings: Arc<Settings>,
-        replicas: Arc<Replicas>,
-        start: MasterStart,
+        parts: &Arc<NodeParts>,
+        replica_set: &Arc<ReplicaSet>,
+        epoch_log: Option<Arc<EpochLog>>,
+        lacks: Option<(MissingLog, EpochClaim)>,
     ) -> anyhow::Result<Self> {
+        let NodeParts { runtime, store, settings, serves, .. } = &**parts;
         let names = &settings.broker;
-        let group = wire::group_number(&names.broker_cluster_name, &names.broker_name);
-        let grown = AppendNotifier::default();
         let shared = Arc::new(ReplicationState {
-            broker: role.broker.clone(),
-            role,
-            store: store.clone(),
-            settings,
-            replicas,
-            group,
-            replica_set: start.replica_set,
-            grown,
-            auth: start.auth,
-            runtime: runtime.clone(),
+            parts: parts.clone(),
+            group: wire::group_number(&names.broker_cluster_name, &names.broker_name),
+            replica_set: replica_set.clone(),
+            grown: AppendNotifier::default(),
             restart: Notify::new(),
-            slaves: start.slaves,
-            peers: start.peers,
             master_asked: Notify::new(),
             connected: Notify::new(),
-            java_slaves: start.java_slaves,
-            epoch_log: start.epoch_log,
+            epoch_log,
             lacks_ended_queues: AtomicBool::new(false),
         });
-        let (host, port) =
-            (&shared.settings.server.bind_address, shared.settings.store.ha_listen_port);
+        let (host, port) = (&settings.server.bind_address, settings.store.ha_listen_port);
         let listener = runtime.network().listen(host, port).context("haListenPort")?;
         let told = Arc::downgrade(&shared);
         store.on_round(Box::new(move || {
@@ -180,13 +141,12 @@ impl Replication {
         if shared.epoch_log.is_none() {
             tasks.push(runtime.spawn(pair_epoch::watch(shared.clone())));
         }
-        match start.lacks {
+        match lacks {
             Some((lacks, claim)) => {
-                let completion = from_slaves::run(shared.clone(), lacks, claim, start.serves);
-                tasks.push(runtime.spawn(completion));
+                tasks.push(runtime.spawn(from_slaves::run(shared.clone(), lacks, claim)));
             }
             None if shared.epoch_log.is_some() => {}
-            None => drop(start.serves.send_replace(true)),
+            None => drop(serves.send_replace(true)),
         }
         Ok(Self { _tasks: tasks, shared })
     }
@@ -197,7 +157,7 @@ impl Replication {
 }
 
 async fn follow_while_slave(shared: Arc<ReplicationState>) {
-    let (broker, follows) = (&shared.broker, &shared.role.is_following);
+    let (broker, follows) = (&shared.parts.broker, &shared.parts.role.is_following);
     loop {
         broker.wait_for(|it| matches!(it.role, Role::Slave(_))).await;
         // The role is read again afterwards, so a promotion sees this or ends the link unused.

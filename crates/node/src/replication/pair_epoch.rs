@@ -15,6 +15,7 @@ use skua_protocol::names::MASTER_ID;
 use super::ReplicationState;
 use super::from_slaves::SlaveDiscovery;
 use crate::last_run::Verdict;
+use crate::parts::NodeParts;
 use crate::repair_peers::RepairPeers;
 use crate::replica_set::ReplicaSet;
 
@@ -99,10 +100,11 @@ impl OtherMaster {
     /// Ends the role of this master, and restarts the process. That start fails with the reason.
     pub(super) async fn give_way(self, shared: &ReplicationState) {
         skua_coverage::error!(other = ?self, "this master stops, because its pair has another one");
-        shared.role.demote(MASTER_ID).await;
+        let NodeParts { runtime, role, .. } = &*shared.parts;
+        role.demote(MASTER_ID).await;
         if self == Self::IsLater {
-            let last_run = shared.role.last_run.clone();
-            let _ = shared.runtime.spawn_blocking(move |_| last_run.set(Verdict::Replaced)).await;
+            let last_run = role.last_run.clone();
+            let _ = runtime.spawn_blocking(move |_| last_run.set(Verdict::Replaced)).await;
         }
         shared.restart.notify_one();
     }
@@ -110,11 +112,12 @@ impl OtherMaster {
 
 /// Stops the running master when it hears of a later epoch. Name servers are asked only after a hint.
 pub(super) async fn watch(shared: Arc<ReplicationState>) {
-    let ReplicationState { runtime, role, replicas, slaves, peers, replica_set, .. } = &*shared;
+    let NodeParts { runtime, role, store, replicas, slaves, peers, .. } = &*shared.parts;
+    let replica_set = &shared.replica_set;
     let is_later = |epoch| role.broker.is_master() && epoch > Some(role.broker.logged_epoch());
     loop {
         let mut has_hint = runtime.timeout(POLL_INTERVAL, role.outdated.notified()).await.is_ok();
-        let links = replicas.views(shared.store.appended().0);
+        let links = replicas.views(store.appended().0);
         let followers = Vec::from_iter(links.iter().map(|it| it.progress.broker_id));
         let known = peers.addresses();
         if !has_hint && role.broker.is_master() && followers.len() < known.len() {

@@ -27,6 +27,7 @@ use super::{
     MasterLinkStatus, ReplicationState, entry_key, epoch_truncation, java, reverse_group,
     write_or_flush,
 };
+use crate::parts::NodeParts;
 use crate::refill;
 use crate::runtime::Instant;
 
@@ -49,7 +50,7 @@ pub(super) async fn follow(
     shared: Arc<ReplicationState>,
     news: Arc<watch::Sender<MasterLinkStatus>>,
 ) {
-    let (runtime, broker) = (&shared.runtime.clone(), shared.broker.clone());
+    let (runtime, broker) = (&shared.parts.runtime.clone(), shared.parts.broker.clone());
     let mut slave = SlaveReplicator::new(shared, news);
     let mut pause = ReconnectBackoff::default();
     let mut said = String::new();
@@ -149,13 +150,13 @@ impl SlaveReplicator {
     /// Truncates the log where it starts to differ from the master's, if the configuration allows
     /// it. Returns the reason if the log must stay as it is.
     async fn cut_back(&mut self, addr: &str, end: &DisconnectReason) -> TruncationPoint {
-        let runtime = &self.shared.runtime;
+        let runtime = &self.shared.parts.runtime;
         if let (DisconnectReason::Link(LinkError::EpochsDiverged { at, has_followed }), Some(log)) =
             (end, &self.shared.epoch_log)
         {
             return epoch_truncation::cut(&self.shared, log, *at, *has_followed).await;
         }
-        let rule = self.shared.settings.store.slave_refill;
+        let rule = self.shared.parts.settings.store.slave_refill;
         let (DisconnectReason::Link(link_error), Some(master)) = (end, self.master) else {
             return TruncationPoint::Refused(None);
         };
@@ -180,8 +181,8 @@ impl SlaveReplicator {
 
     /// The rules for a connection to the master at `to`.
     fn rules(&self, to: SocketAddr) -> SlaveLinkOptions {
-        let store = &self.shared.settings.store;
-        let file_size = self.shared.store.commit_log_file_size();
+        let store = &self.shared.parts.settings.store;
+        let file_size = self.shared.parts.store.commit_log_file_size();
         SlaveLinkOptions {
             heartbeat_ms: i64::from(store.ha_send_heartbeat_interval),
             housekeeping_ms: i64::from(store.ha_housekeeping_interval),
@@ -192,7 +193,7 @@ impl SlaveReplicator {
                 self.shared.group
             },
             // A broker that follows must introduce itself with a slave's id.
-            broker_id: self.shared.broker.role().id().max(1),
+            broker_id: self.shared.parts.broker.role().id().max(1),
             file_size,
             check_crc: store.check_crc_on_recover,
             record_max: file_size.min(RECORD_LEN_MAX) as usize,
@@ -201,14 +202,14 @@ impl SlaveReplicator {
     }
 
     fn syncs(&self) -> bool {
-        self.shared.settings.store.flush_disk_type == FlushDiskType::SyncFlush
+        self.shared.parts.settings.store.flush_disk_type == FlushDiskType::SyncFlush
     }
 
     /// Runs one connection. Returns why it ended, and true if it has brought any bytes of the log.
     pub(crate) async fn connection(&mut self, addr: &str) -> (DisconnectReason, bool) {
         self.view.master_ha = Some(addr.to_owned());
         self.master = None;
-        let before = self.shared.store.appended();
+        let before = self.shared.parts.store.appended();
         let mut heard = false;
         let Err(mut end) = self.run(addr, &mut heard).await;
         if let DisconnectReason::Link(LinkError::MustAdopt(id)) = end {
@@ -222,17 +223,16 @@ impl SlaveReplicator {
             };
         }
         self.news.send_if_modified(|news| std::mem::take(&mut news.follows));
-        (end, heard && self.shared.store.appended() > before)
+        (end, heard && self.shared.parts.store.appended() > before)
     }
 
     /// Asks for the store to be set aside and filled from the master, if the configuration allows
     /// it. Returns false if it does not, and an error if there is no space, for example.
     fn refill(&self, end: &DisconnectReason) -> Result<bool, String> {
-        let runtime = &self.shared.runtime;
+        let NodeParts { runtime, store, settings, .. } = &*self.shared.parts;
         let DisconnectReason::Link(link_error) = end else { return Ok(false) };
-        let rule = self.shared.settings.store.slave_refill;
+        let rule = settings.store.slave_refill;
         let Some(bytes) = refill_bytes(rule, link_error, self.master) else { return Ok(false) };
-        let store = &self.shared.store;
         let space = store.space().map_err(|error| error.to_string())?;
         // The added part is for queues and index files, which are smaller than the log.
         let needed = bytes.saturating_add(bytes / REFILL_HEADROOM_DIVISOR);
@@ -242,7 +242,7 @@ impl SlaveReplicator {
                 "{needed} bytes are needed for a new copy, but only {free} are free"
             ));
         }
-        let root = &self.shared.settings.store.store_path_root_dir;
+        let root = &settings.store.store_path_root_dir;
         refill::request_new_store(
             &**runtime.disk(),
             Path::new(root),
@@ -269,7 +269,7 @@ impl SlaveReplicator {
                 DisconnectReason::RefillFailed(..) | DisconnectReason::TruncationFailed(..)
             ) || matches!(end, DisconnectReason::Link(link_error) if link_error.is_divergence() || matches!(link_error, LinkError::Refused(_)));
         }
-        self.shared.broker.set_slave_view(self.view.clone());
+        self.shared.parts.broker.set_slave_view(self.view.clone());
         if let Some(log) = &self.shared.epoch_log {
             log.ask_controller.notify_one();
         }
@@ -281,7 +281,7 @@ impl SlaveReplicator {
         heard: &mut bool,
     ) -> Result<std::convert::Infallible, DisconnectReason> {
         let shared = self.shared.clone();
-        let ReplicationState { store, runtime, broker, .. } = &*shared;
+        let NodeParts { store, runtime, broker, role, settings, .. } = &*shared.parts;
         let is_slave = self.slave_address.is_none();
         if self.syncs() {
             // The request for more log also reports what this slave has, so that must be flushed
@@ -293,7 +293,7 @@ impl SlaveReplicator {
         let mut link = SlaveLink::new(self.rules(to), own, runtime.monotonic())
             .in_replica_set(shared.replica_set.settled_id(store));
         if let Some(log) = &shared.epoch_log {
-            let rules = log.slave_rules(&shared.settings, shared.broker.leadership().epoch);
+            let rules = log.slave_rules(settings, broker.leadership().epoch);
             link = link.with_epochs(rules);
         }
         self.news.send_modify(|news| {
@@ -313,7 +313,7 @@ impl SlaveReplicator {
         let mut trusts_log = false;
         loop {
             if link.is_skua() && link.is_accepted() && !std::mem::replace(&mut trusts_log, true) {
-                let (broker, end) = (shared.broker.clone(), PhysicalOffset(own.end));
+                let (broker, end) = (broker.clone(), PhysicalOffset(own.end));
                 let noted = runtime.spawn_blocking(move |_| MasterClient::follow_log(&broker, end));
                 noted.await?.map_err(std::io::Error::other)?;
             }
@@ -392,10 +392,10 @@ impl SlaveReplicator {
                 // A master of RocketMQ does not tell the end of its log.
                 let has_all = link.master_log().is_none_or(|log| held.0 >= log.end);
                 if has_all && shared.epoch_log.is_none() && is_slave {
-                    shared.role.note_ready();
+                    role.note_ready();
                 }
                 if link.master_log().is_none_or(|log| store.dispatched().0 >= log.end) {
-                    shared.broker.set_filling(false);
+                    broker.set_filling(false);
                 }
                 self.news.send_if_modified(|news| {
                     news.is_java = !link.is_skua();
@@ -410,7 +410,7 @@ impl SlaveReplicator {
                 self.view.heard = if *heard { wall(heard_at) } else { self.view.heard };
                 self.view.told = wall(told_at);
                 self.view.bytes_per_second = rate.last(now);
-                shared.broker.set_slave_view(self.view.clone());
+                broker.set_slave_view(self.view.clone());
             }
             if *heard && !said {
                 said = true;

@@ -11,6 +11,7 @@ use skua_protocol::PhysicalOffset;
 use tokio::sync::watch;
 
 use super::{MasterLinkStatus, ReplicationState};
+use crate::parts::NodeParts;
 
 /// How often a Java master's tables are copied (Java: `BrokerController.initializeBrokerScheduledTasks`).
 const METADATA_SYNC_INTERVAL: Duration = Duration::from_secs(3);
@@ -23,6 +24,7 @@ pub(super) async fn sync_metadata(
     shared: Arc<ReplicationState>,
     mut news: watch::Receiver<MasterLinkStatus>,
 ) {
+    let NodeParts { runtime, broker, .. } = &*shared.parts;
     let mut was_well = true;
     loop {
         let told = *news.borrow_and_update();
@@ -30,7 +32,7 @@ pub(super) async fn sync_metadata(
             let mut link =
                 MetadataSync { shared: &shared, has_overruled: false, has_ended_queues: false };
             loop {
-                let addr = address(&shared.broker.leadership().master);
+                let addr = address(&broker.leadership().master);
                 if let Some(addr) = &addr {
                     let done = link.round(addr, told.is_java).await;
                     match (std::mem::replace(&mut was_well, done.is_ok()), done) {
@@ -49,8 +51,7 @@ pub(super) async fn sync_metadata(
                     }
                 }
                 let is_idle = told.is_java && addr.is_some() && was_well;
-                shared
-                    .runtime
+                runtime
                     .sleep(if is_idle { METADATA_SYNC_INTERVAL } else { OFFSET_SYNC_INTERVAL })
                     .await;
             }
@@ -60,7 +61,7 @@ pub(super) async fn sync_metadata(
         tokio::select! {
             biased;
             changed = news.changed() => if changed.is_err() { return },
-            _ = shared.broker.wait_for(holds) => drop(shared.broker.wait_for(|it| !holds(it)).await),
+            _ = broker.wait_for(holds) => drop(broker.wait_for(|it| !holds(it)).await),
             () = rounds, if told.follows => {}
         }
     }
@@ -85,7 +86,7 @@ struct MetadataSync<'a> {
 
 impl MetadataSync<'_> {
     async fn round(&mut self, addr: &str, is_java: bool) -> anyhow::Result<()> {
-        let master = MasterClient::new(self.shared.broker.clone(), addr);
+        let master = MasterClient::new(self.shared.parts.broker.clone(), addr);
         if is_java {
             self.copy_tables(&master).await?;
         }
@@ -94,7 +95,7 @@ impl MetadataSync<'_> {
     }
 
     async fn copy_tables(&mut self, master: &MasterClient) -> anyhow::Result<()> {
-        let ReplicationState { runtime, broker, .. } = self.shared;
+        let NodeParts { runtime, broker, .. } = &*self.shared.parts;
         let (broker, end) = (broker.clone(), master.check_log().await?);
         if !self.has_overruled {
             runtime.spawn_blocking(move |_| MasterClient::overrule_log(&broker, end)).await??;
@@ -108,7 +109,7 @@ impl MetadataSync<'_> {
     }
 
     async fn continue_queues(&mut self, master: &MasterClient) -> anyhow::Result<()> {
-        let ReplicationState { runtime, store, .. } = self.shared;
+        let NodeParts { runtime, store, .. } = &*self.shared.parts;
         if self.has_ended_queues || store.min_physical_offset().0 == 0 {
             return Ok(());
         }
@@ -122,7 +123,7 @@ impl MetadataSync<'_> {
 
     /// Waits until the queues have the records before `end`. Returns false if that takes too long.
     async fn reaches(&self, end: PhysicalOffset) -> bool {
-        let ReplicationState { role, store, .. } = self.shared;
+        let NodeParts { role, store, .. } = &*self.shared.parts;
         role.wait_until(LOG_CATCH_UP_TIMEOUT, || store.dispatched() >= end).await
     }
 }
@@ -133,9 +134,9 @@ pub(super) async fn complete_from(
     addr: &str,
     is_skua: bool,
 ) -> anyhow::Result<()> {
-    let (broker, master) = (shared.broker.clone(), MasterClient::new(shared.broker.clone(), addr));
-    let is_logged =
-        shared.runtime.spawn_blocking(move |_| MasterClient::has_logged_tables(&broker));
+    let NodeParts { runtime, broker, .. } = &*shared.parts;
+    let (broker, master) = (broker.clone(), MasterClient::new(broker.clone(), addr));
+    let is_logged = runtime.spawn_blocking(move |_| MasterClient::has_logged_tables(&broker));
     let mut link = MetadataSync { shared, has_overruled: false, has_ended_queues: false };
     if !(is_logged.await? && is_skua) {
         link.copy_tables(&master).await?;

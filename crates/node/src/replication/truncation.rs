@@ -23,6 +23,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::ReplicationState;
 use super::link::{DisconnectReason, connect, tail};
+use crate::parts::NodeParts;
 use crate::refill;
 
 /// A crash loses at most the records of this many milliseconds.
@@ -58,8 +59,8 @@ pub(super) async fn cut_back(
 ) -> Result<TruncationPoint, DisconnectReason> {
     skua_coverage::mark!("a slave searches the last byte that it shares with its master");
     let refused = |why: &str| Ok(TruncationPoint::Refused(Some(why.to_owned())));
-    let (min, end) =
-        (shared.store.min_physical_offset().0.max(master.min), shared.store.appended().0);
+    let NodeParts { broker, store, settings, slaves, .. } = &*shared.parts;
+    let (min, end) = (store.min_physical_offset().0.max(master.min), store.appended().0);
     let starts =
         blocking(shared, move |store| record_starts(store, min, end.min(master.end))).await?;
     let Some(mut search) = DivergenceSearch::new(LogRange { min, end }, starts) else {
@@ -82,11 +83,10 @@ pub(super) async fn cut_back(
             }
         }
     };
-    if shared.settings.store.slave_refill != SlaveRefill::Diverged {
-        let ReplicationState { broker, replica_set, slaves, epoch_log, .. } = &**shared;
+    if settings.store.slave_refill != SlaveRefill::Diverged {
         // A replaced master stops when it hears of this slave's epoch.
-        if let Some(master) = broker.master_address().filter(|_| epoch_log.is_none())
-            && let Ok(epochs) = replica_set.epochs_at(slaves, &master).await
+        if let Some(master) = broker.master_address().filter(|_| shared.epoch_log.is_none())
+            && let Ok(epochs) = shared.replica_set.epochs_at(slaves, &master).await
             && epochs.of_any.is_some_and(|epoch| epoch < broker.logged_epoch())
             && broker.has_tables_from_log()
         {
@@ -111,9 +111,9 @@ pub(super) async fn cut_at(
     at: u64,
     why: String,
 ) -> Result<(), DisconnectReason> {
-    let root = PathBuf::from(&shared.settings.store.store_path_root_dir);
-    let end = shared.store.appended().0;
-    let runtime = shared.runtime.clone();
+    let root = PathBuf::from(&shared.parts.settings.store.store_path_root_dir);
+    let end = shared.parts.store.appended().0;
+    let runtime = shared.parts.runtime.clone();
     let kept = blocking(shared, move |store| {
         keep_and_request(&**runtime.disk(), store, &root, at..end, &why, runtime.now())
     });
@@ -154,8 +154,8 @@ pub(super) async fn blocking<T: Send + 'static>(
     shared: &ReplicationState,
     work: impl FnOnce(&Store) -> Result<T, DisconnectReason> + Send + 'static,
 ) -> Result<T, DisconnectReason> {
-    let runtime = &shared.runtime;
-    let store = shared.store.clone();
+    let runtime = &shared.parts.runtime;
+    let store = shared.parts.store.clone();
     runtime.spawn_blocking(move |_| work(&store)).await.map_err(io::Error::other)?
 }
 
@@ -207,7 +207,7 @@ async fn probe(
     search: DivergenceSearch,
     master: LogRange,
 ) -> Result<ProbeResult, DisconnectReason> {
-    let runtime = &shared.runtime;
+    let runtime = &shared.parts.runtime;
     let (stream, to) = connect(shared, addr).await?;
     let mut probe = DivergenceProbe::new(rules(to), search, master, runtime.monotonic());
     let (mut reader, mut writer) = tokio::io::split(stream);

@@ -21,12 +21,13 @@ use skua_config::{BrokerRole, Properties};
 use skua_protocol::body::{ClusterInfo, KvTable};
 use skua_protocol::names::MASTER_ID;
 use skua_protocol::request::{
-    ExchangeBrokerHaInfo, GetBrokerClusterInfo, GetBrokerConfig, GetBrokerRuntimeInfo,
-    HandOverResponse, UpdateBrokerConfig,
+    GetBrokerClusterInfo, GetBrokerConfig, GetBrokerRuntimeInfo, HandOverResponse,
+    UpdateBrokerConfig,
 };
 use skua_protocol::{Command, PhysicalOffset, json};
 
 use super::{LAG_BYTES_MAX, MasterSwitch, RESPONSE_TIMEOUT_MS, RETRY_DELAY, RETRY_TIMEOUT};
+use crate::parts::NodeParts;
 use crate::role::HandoverError;
 use crate::runtime::Instant;
 
@@ -40,6 +41,7 @@ const JAVA_REGISTRATION_TIMEOUT: Duration = Duration::from_secs(65);
 /// One takeover, at the slave.
 pub(super) struct JavaTakeover<'a> {
     pub switch: &'a MasterSwitch,
+    pub parts: &'a NodeParts,
     /// The broker id of this slave.
     pub id: i64,
     /// The master's address for requests.
@@ -67,10 +69,10 @@ impl JavaTakeover<'_> {
         match moved {
             Ok((prepared, end)) => {
                 let waited_millis =
-                    self.switch.runtime.elapsed(prepared.held_since).as_millis() as i64;
+                    self.parts.runtime.elapsed(prepared.held_since).as_millis() as i64;
                 tracing::info!(from = master, waited_millis, "the role was taken over");
                 self.invite(&prepared.other_slaves).await;
-                let master_address = self.switch.role.broker.unregistration().broker_addr;
+                let master_address = self.parts.broker.unregistration().broker_addr;
                 Ok(HandOverResponse { master_address, offset: end.0 as i64, waited_millis })
             }
             Err(HandoverError::NothingDone(cause)) => {
@@ -82,8 +84,8 @@ impl JavaTakeover<'_> {
                 })
             }
             Err(HandoverError::Unknown(cause)) => {
-                self.switch.role.broker.set_takeover(None).await;
-                self.switch.role.follow(self.id).await;
+                self.parts.broker.set_takeover(None).await;
+                self.parts.role.follow(self.id).await;
                 Err(format!(
                     "{cause}. Both brokers may be slaves now. Stop {master}. Then set brokerRole and \
                      brokerId=0 in its file, and start it"
@@ -94,11 +96,11 @@ impl JavaTakeover<'_> {
 
     /// Goes on forwarding until the master has registered again, so that routes never lack a master.
     async fn give_routes_back(&self, refresh: Duration) {
-        if self.switch.role.broker.leadership().takeover.is_none() {
+        if self.parts.broker.leadership().takeover.is_none() {
             return;
         }
-        self.switch.role.broker.set_takeover(Some(TakeoverPhase::Reverting)).await;
-        let own = self.switch.role.broker.unregistration().broker_addr;
+        self.parts.broker.set_takeover(Some(TakeoverPhase::Reverting)).await;
+        let own = self.parts.broker.unregistration().broker_addr;
         let has_left = || async {
             // A name server that does not answer may still name this broker.
             let names_other = |(_, members): (_, Result<BTreeMap<i64, String>, _>)| {
@@ -108,24 +110,24 @@ impl JavaTakeover<'_> {
         };
         // A controller may have elected another broker, which must register too.
         let replaced = async {
-            while !self.switch.role.broker.is_master() && !has_left().await {
-                self.switch.runtime.sleep(RETRY_DELAY).await;
+            while !self.parts.broker.is_master() && !has_left().await {
+                self.parts.runtime.sleep(RETRY_DELAY).await;
             }
         };
-        let _ = self.switch.runtime.timeout(JAVA_REGISTRATION_TIMEOUT, replaced).await;
-        self.switch.role.broker.set_takeover(None).await;
+        let _ = self.parts.runtime.timeout(JAVA_REGISTRATION_TIMEOUT, replaced).await;
+        self.parts.broker.set_takeover(None).await;
         // A broker that stops must forward until clients have these routes.
         if *self.switch.stops.borrow() {
-            self.switch.runtime.sleep(refresh).await;
+            self.parts.runtime.sleep(refresh).await;
         }
     }
 
     fn tables(&self) -> MasterClient {
-        MasterClient::new(self.switch.role.broker.clone(), &self.master)
+        MasterClient::new(self.parts.broker.clone(), &self.master)
     }
 
     fn check_roles(&self) -> Result<(), String> {
-        let leadership = self.switch.role.broker.leadership();
+        let leadership = self.parts.broker.leadership();
         let is_same = leadership.role == Role::Slave(self.id)
             && leadership.master.address.as_ref() == Some(&self.master);
         is_same.then_some(()).ok_or_else(|| "the roles have changed meanwhile".to_owned())
@@ -137,7 +139,7 @@ impl JavaTakeover<'_> {
         catch_up: Duration,
         refresh: Duration,
     ) -> Result<PreparedTakeover, String> {
-        let (runtime, broker) = (&self.switch.runtime, &self.switch.role.broker);
+        let (runtime, broker) = (&self.parts.runtime, &self.parts.broker);
         self.repeat(catch_up, RETRY_DELAY, || self.check_near()).await?;
         broker.forward_to_master();
         broker.set_takeover(Some(TakeoverPhase::Forwarding)).await;
@@ -157,7 +159,7 @@ impl JavaTakeover<'_> {
             let other_slaves = self.slaves_in_routes().await?;
             let (kind, has_buffer) = self.masters_keys().await?;
             // The promotion flushes the log while requests wait, so little must be left for it.
-            let store = self.switch.store.clone();
+            let store = self.parts.store.clone();
             let flushed = runtime.spawn_blocking(move |_| store.flush_now()).await;
             flushed.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
             let held_since = runtime.instant();
@@ -180,12 +182,12 @@ impl JavaTakeover<'_> {
         pause: Duration,
         attempt: impl Fn() -> Attempt,
     ) -> Result<T, String> {
-        let began = self.switch.runtime.instant();
+        let began = self.parts.runtime.instant();
         loop {
             self.check_roles()?;
             match attempt().await {
-                Err(_) if self.switch.runtime.elapsed(began) < limit => {
-                    self.switch.runtime.sleep(pause).await
+                Err(_) if self.parts.runtime.elapsed(began) < limit => {
+                    self.parts.runtime.sleep(pause).await
                 }
                 done => return done,
             }
@@ -195,8 +197,8 @@ impl JavaTakeover<'_> {
     /// Fails unless this slave lacks only little of the log, and can be elected.
     async fn check_near(&self) -> Result<(), String> {
         let end = self.tables().check_log().await.map_err(|error| error.to_string())?.0;
-        let held = self.switch.store.appended().0;
-        if !self.switch.role.broker.is_connected_to_java_master() {
+        let held = self.parts.store.appended().0;
+        if !self.parts.broker.is_connected_to_java_master() {
             return Err("this slave does not follow a master of RocketMQ".to_owned());
         }
         if held.saturating_add(LAG_BYTES_MAX) < end {
@@ -210,26 +212,26 @@ impl JavaTakeover<'_> {
 
     /// The brokers of this name by id, at each name server.
     async fn routes(&self) -> Vec<(String, Result<BTreeMap<i64, String>, String>)> {
-        let name = &self.switch.role.broker.unregistration().broker_name;
+        let name = &self.parts.broker.unregistration().broker_name;
         let members = |addr: String| async move {
             let asked = GetBrokerClusterInfo {};
             let answer =
-                self.switch.client.request_with_body(&addr, &asked, "", RESPONSE_TIMEOUT_MS).await;
+                self.parts.client.request_with_body(&addr, &asked, "", RESPONSE_TIMEOUT_MS).await;
             let info = answer.map_err(|error| error.to_string()).and_then(|((), body)| {
                 json::from_trusted::<ClusterInfo>(&body).map_err(|error| error.to_string())
             });
             let data = info.map(|mut info| info.broker_addr_table.remove(&**name));
             (addr, data.map(|data| data.unwrap_or_default().broker_addrs))
         };
-        join_all(self.switch.name_servers.now().into_iter().map(members)).await
+        join_all(self.parts.name_servers.now().into_iter().map(members)).await
     }
 
     /// Ends when a name server lacks this broker as the master, for example after a restart. Clients
     /// may then get the old route again.
     async fn until_out_of_routes(&self) -> String {
-        let own = self.switch.role.broker.unregistration().broker_addr;
+        let own = self.parts.broker.unregistration().broker_addr;
         loop {
-            self.switch.runtime.sleep(ROUTE_POLL_INTERVAL).await;
+            self.parts.runtime.sleep(ROUTE_POLL_INTERVAL).await;
             for (addr, members) in self.routes().await {
                 if members.is_ok_and(|it| it.get(&MASTER_ID).is_none_or(|master| own != *master)) {
                     return format!("the name server {addr} no longer sends clients to the slave");
@@ -240,8 +242,7 @@ impl JavaTakeover<'_> {
 
     /// Fails unless all name servers name this broker as the master. Returns the other slaves.
     async fn slaves_in_routes(&self) -> Result<BTreeSet<String>, String> {
-        let (own, mut slaves) =
-            (self.switch.role.broker.unregistration().broker_addr, BTreeSet::new());
+        let (own, mut slaves) = (self.parts.broker.unregistration().broker_addr, BTreeSet::new());
         for (addr, members) in self.routes().await {
             let mut members = members?;
             if members.remove(&MASTER_ID).is_none_or(|master| own != master) {
@@ -256,7 +257,7 @@ impl JavaTakeover<'_> {
     async fn masters_keys(&self) -> Result<(BrokerRole, bool), String> {
         let (master, asked) = (&self.master, GetBrokerConfig {});
         let answer =
-            self.switch.client.call(master, Command::request(&asked), RESPONSE_TIMEOUT_MS).await;
+            self.parts.client.call(master, Command::request(&asked), RESPONSE_TIMEOUT_MS).await;
         let keys = Properties::parse(&answer.map_err(|error| error.to_string())?.body, master);
         let value = |key| keys.iter().find(|entry| entry.key == key).map(|entry| &*entry.value);
         let has_buffer = value("transientStorePoolEnable") == Some("true");
@@ -271,7 +272,7 @@ impl JavaTakeover<'_> {
     /// that end, which happens with `transientStorePoolEnable`.
     async fn final_end(&self) -> Result<u64, String> {
         let (asked, limit_ms) = (GetBrokerRuntimeInfo {}, RETRY_TIMEOUT.as_millis() as u64);
-        let answer = self.switch.client.request_with_body(&self.master, &asked, "", limit_ms).await;
+        let answer = self.parts.client.request_with_body(&self.master, &asked, "", limit_ms).await;
         let ((), body) = answer.map_err(|error| error.to_string())?;
         let KvTable { table } = json::from_trusted(&body).map_err(|error| error.to_string())?;
         if let Some(rest) = table.get("remainHowManyDataToCommit").filter(|rest| *rest != "0 B") {
@@ -283,18 +284,18 @@ impl JavaTakeover<'_> {
 
     /// Waits for the forwarded requests, and copies the tables and the log as they are then.
     async fn copy_tables(&self, has_buffer: bool) -> Result<(), String> {
-        self.switch.role.wait_until(FINAL_SYNC_TIMEOUT, || self.switch.role.broker.is_idle()).await;
+        self.parts.role.wait_until(FINAL_SYNC_TIMEOUT, || self.parts.broker.is_idle()).await;
         let progress = self.tables().copy_tables().await.map_err(|error| error.to_string())?;
         let mut end = progress.log_end.0;
         if has_buffer {
             end = self.repeat(FINAL_SYNC_TIMEOUT, RETRY_DELAY, || self.final_end()).await?;
         }
-        self.switch
+        self.parts
             .role
-            .wait_until(FINAL_SYNC_TIMEOUT, || self.switch.store.appended().0 >= end)
+            .wait_until(FINAL_SYNC_TIMEOUT, || self.parts.store.appended().0 >= end)
             .await;
         let applied =
-            self.switch.runtime.spawn_blocking(move |runtime| progress.apply(runtime.now()));
+            self.parts.runtime.spawn_blocking(move |runtime| progress.apply(runtime.now()));
         applied.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
 
@@ -304,7 +305,7 @@ impl JavaTakeover<'_> {
         prepared: &PreparedTakeover,
     ) -> Result<PhysicalOffset, HandoverError> {
         if let Some(elections) = &self.switch.elections {
-            let end = self.switch.store.appended();
+            let end = self.parts.store.appended();
             // The election may have taken effect although its answer is lost.
             let (limit, cause) = match elections.elect(self.id).await {
                 Ok(()) => {
@@ -313,20 +314,18 @@ impl JavaTakeover<'_> {
                 Err(error) => (FINAL_SYNC_TIMEOUT, error.to_string()),
             };
             // The controller decides the roles, so only the routes are this broker's to undo.
-            let leads =
-                self.switch.role.wait_until(limit, || self.switch.role.broker.is_master()).await;
+            let leads = self.parts.role.wait_until(limit, || self.parts.broker.is_master()).await;
             return leads.then_some(end).ok_or(HandoverError::NothingDone(cause));
         }
         self.demote_master().await?;
         let end = self.repeat(RETRY_TIMEOUT, RETRY_DELAY, || self.final_end()).await;
         let end = PhysicalOffset(end.map_err(HandoverError::Unknown)?);
-        if !self.switch.role.wait_until(RETRY_TIMEOUT, || self.switch.store.appended() >= end).await
-        {
-            let (held, end) = (self.switch.store.appended().0, end.0);
+        if !self.parts.role.wait_until(RETRY_TIMEOUT, || self.parts.store.appended() >= end).await {
+            let (held, end) = (self.parts.store.appended().0, end.0);
             let cause = format!("the slave's log ends at {held}, the master's at {end}");
             return Err(HandoverError::Unknown(cause));
         }
-        self.switch.role.stop_following().await;
+        self.parts.role.stop_following().await;
         let registered = self.switch.become_master(prepared.kind, self.id).await;
         drop(registered.map_err(HandoverError::Unknown)?);
         Ok(end)
@@ -342,16 +341,11 @@ impl JavaTakeover<'_> {
     /// The other slaves are still connected to the old master, and would learn of the new one only
     /// with their next registration. In controller mode, the controller tells them.
     async fn invite(&self, slaves: &BTreeSet<String>) {
-        let broker = &self.switch.role.broker;
-        let invitation = ExchangeBrokerHaInfo {
-            master_ha_address: Some(broker.ha_address().into()),
-            master_address: Some(broker.unregistration().broker_addr),
-            ..ExchangeBrokerHaInfo::default()
-        };
+        let invitation = self.parts.invitation();
         let slaves = slaves.iter().filter(|_| self.switch.elections.is_none());
         join_all(slaves.map(|slave| async {
             if let Err(error) =
-                self.switch.client.request(slave, &invitation, RESPONSE_TIMEOUT_MS).await
+                self.parts.client.request(slave, &invitation, RESPONSE_TIMEOUT_MS).await
             {
                 skua_coverage::warn!(%error, "a slave follows only after its next registration");
             }

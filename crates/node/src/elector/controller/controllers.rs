@@ -15,8 +15,8 @@ use skua_protocol::{Command, Millis, ReplicaSetId, ResponseCode};
 use skua_remoting::{CallError, read_answer};
 use skua_store::Store;
 
-use super::ElectorDependencies;
 use crate::name_servers::resolve;
+use crate::parts::NodeParts;
 use crate::replica_set::ReplicaSet;
 use crate::runtime::{RpcClient, Runtime, Task};
 
@@ -37,8 +37,8 @@ pub(super) struct ControllerClient {
 }
 
 impl ControllerClient {
-    pub(crate) fn new(parts: &ElectorDependencies, client: RpcClient) -> Arc<Self> {
-        let ElectorDependencies { runtime, settings, replica_set, store, .. } = parts;
+    pub(crate) fn new(parts: &NodeParts, set: Arc<ReplicaSet>, client: RpcClient) -> Arc<Self> {
+        let NodeParts { runtime, settings, store, .. } = parts;
         let addrs = addresses::split(&settings.broker.controller_addr).map(str::to_owned).collect();
         Arc::new(Self {
             runtime: runtime.clone(),
@@ -46,7 +46,7 @@ impl ControllerClient {
             addrs: Mutex::new(addrs),
             leader: Mutex::default(),
             heartbeats: Mutex::default(),
-            replica_set: replica_set.clone(),
+            replica_set: set,
             store: store.clone(),
         })
     }

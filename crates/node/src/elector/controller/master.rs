@@ -13,13 +13,14 @@ use skua_broker::{
 use skua_ha::{EpochStart, Epochs, SyncStateOptions, SyncStateTracker};
 use skua_protocol::body::{EpochCache, ReplicaIdentity};
 use skua_protocol::names::MASTER_ID;
-use skua_protocol::request::{ExchangeBrokerHaInfo, GetBrokerEpochCache};
+use skua_protocol::request::GetBrokerEpochCache;
 use skua_protocol::{Command, ReplicaSetId, json};
 
+use super::ElectorState;
 use super::controllers::RPC_TIMEOUT_MS;
 use super::requests::ReplicaSetView;
-use super::{ElectorDependencies, ElectorState};
 use crate::last_run::Verdict;
+use crate::parts::NodeParts;
 use crate::replica_set::id_at;
 use crate::role::Promotion;
 use crate::runtime::{Instant, Task};
@@ -40,9 +41,8 @@ pub(super) async fn longer_log(
     shared: &ElectorState,
     (epoch, elected_at): (i32, Instant),
 ) -> anyhow::Result<Option<ReplicaIdentity>> {
-    let runtime = &shared.parts.runtime;
-    let ElectorDependencies { broker, store, log, role, .. } = &shared.parts;
-    if log.is_complete() {
+    let NodeParts { runtime, broker, store, role, .. } = &*shared.parts;
+    if shared.log.is_complete() {
         return Ok(None);
     }
     let end = store.appended().0;
@@ -53,7 +53,7 @@ pub(super) async fn longer_log(
     others.sort_by_key(|other| (other.broker_address.clone(), Reverse(other.broker_id)));
     others.dedup_by(|one, other| one.broker_address == other.broker_address);
     let logs = join_all(others.iter().map(|other| log_of(shared, other))).await;
-    let own = log.epochs().rank(end);
+    let own = shared.log.epochs().rank(end);
     let has_more = |other: &&PeerLogPosition| {
         other.rank > own && other.rank.1 > end && (!other.is_learner || end == 0)
     };
@@ -85,7 +85,7 @@ pub(super) async fn check_earlier_leases(
     shared: &ElectorState,
     (epoch, elected_at): (i32, Instant),
 ) -> anyhow::Result<()> {
-    let ElectorDependencies { runtime, broker, store, log, role, .. } = &shared.parts;
+    let NodeParts { runtime, broker, store, role, .. } = &*shared.parts;
     let settings = broker.current_settings();
     if settings.store.all_ack_in_sync_state_set
         || !settings.broker.enable_master_lease
@@ -94,7 +94,7 @@ pub(super) async fn check_earlier_leases(
         return Ok(());
     }
     let is_handover = role.handed_over_at.load(Ordering::SeqCst) == store.appended().0
-        && log.epochs().last() == Some(epoch - 1);
+        && shared.log.epochs().last() == Some(epoch - 1);
     let takes_over = broker.leadership().takeover == Some(TakeoverPhase::Holding);
     // Each earlier lease was renewed before the election.
     let lease = Duration::from_millis(settings.broker.controller_timeout_ms.unsigned_abs());
@@ -133,8 +133,7 @@ pub(super) async fn members_with_space(
     shared: &ElectorState,
     epoch: i32,
 ) -> anyhow::Result<Vec<ReplicaIdentity>> {
-    let runtime = &shared.parts.runtime;
-    let ElectorDependencies { store, log, .. } = &shared.parts;
+    let NodeParts { runtime, store, .. } = &*shared.parts;
     let end = store.appended().0;
     let mut others = shared.others(epoch).await?;
     // A silent replica must not delay the renewal of the lease.
@@ -144,7 +143,8 @@ pub(super) async fn members_with_space(
     .await;
     let has_space =
         |id: &i64| logs.iter().flatten().flatten().any(|log| log.id == *id && !log.lacks_space);
-    let ids: Vec<_> = log
+    let ids: Vec<_> = shared
+        .log
         .with_set(|set, _| set.members_with(end).filter(has_space).collect())
         .unwrap_or_default();
     others.retain(|other| ids.contains(&other.broker_id));
@@ -170,7 +170,7 @@ async fn log_of(shared: &ElectorState, other: &ReplicaIdentity) -> anyhow::Resul
         .collect();
     let mut rank = epochs.rank(cache.max_offset.max(0) as u64);
     // Java's controllers also list brokers of another replica set. These have none of our records.
-    let own = shared.parts.replica_set.settled_id(&shared.parts.store);
+    let own = shared.replica_set.settled_id(&shared.parts.store);
     if own.is_some()
         && ReplicaSetId::conflict(own, id_at(&shared.client, addr, RPC_TIMEOUT_MS).await?).is_some()
     {
@@ -188,14 +188,13 @@ pub(super) async fn begin(
     view: ReplicaSetView,
 ) -> anyhow::Result<Vec<Task>> {
     let runtime = &shared.parts.runtime;
-    let _changing =
-        shared.parts.log.changing.try_lock().ok().context("the log is being changed")?;
+    let _changing = shared.log.changing.try_lock().ok().context("the log is being changed")?;
     // The master of a new store, or of a store of RocketMQ, continues the replica set.
-    if let Some(id) = view.replica_set_id.filter(|id| shared.parts.replica_set.id() != Some(*id)) {
-        shared.parts.replica_set.adopt(id).await?;
+    if let Some(id) = view.replica_set_id.filter(|id| shared.replica_set.id() != Some(*id)) {
+        shared.replica_set.adopt(id).await?;
     }
     let (leading, epoch) = (shared.clone(), view.epoch);
-    let ElectorDependencies { role, store, broker, .. } = &shared.parts;
+    let NodeParts { role, store, broker, .. } = &*shared.parts;
     let end = store.appended().0;
     // Without this key, consumers of the last master have seen records that no slave had.
     let may_lag = !broker.current_settings().store.all_ack_in_sync_state_set && epoch > 1;
@@ -215,23 +214,23 @@ pub(super) async fn begin(
         slaves_come_ms: Some(SLAVE_CONNECT_TIMEOUT_MS),
     };
     let led = shared.parts.role.promote(promotion, move || begin_epoch(&leading, id, view)).await;
-    drop(led.inspect_err(|_| shared.parts.log.stop_leading())?);
+    drop(led.inspect_err(|_| shared.log.stop_leading())?);
     Ok(vec![runtime.spawn(invite(shared.clone(), epoch)), runtime.spawn(watch(shared.clone()))])
 }
 
 /// Needs a flushed log, because the epoch file must not name an offset that a power cut can remove.
 fn begin_epoch(shared: &ElectorState, id: i64, view: ReplicaSetView) -> anyhow::Result<()> {
-    let ElectorDependencies { runtime, store, log, .. } = &shared.parts;
-    let (mut epochs, end) = (log.epochs(), store.appended().0);
-    if end == 0 && !log.is_complete() {
+    let NodeParts { runtime, store, .. } = &*shared.parts;
+    let (mut epochs, end) = (shared.log.epochs(), store.appended().0);
+    if end == 0 && !shared.log.is_complete() {
         // The log may be lost. With a common epoch, the slaves would remove all their records too.
         epochs = Epochs::default();
     }
     epochs.expire(store.min_physical_offset().0);
     epochs.begin(view.epoch, end);
-    log.save(epochs).context("the epoch file")?;
+    shared.log.save(epochs).context("the epoch file")?;
     let set = SyncStateTracker::new(rules(shared), id, view.set, end, runtime.monotonic());
-    log.lead(view.epoch, set.with_lease_from(view.lease_from));
+    shared.log.lead(view.epoch, set.with_lease_from(view.lease_from));
     publish_state(shared);
     Ok(())
 }
@@ -242,7 +241,7 @@ async fn watch(shared: Arc<ElectorState>) {
     loop {
         shared.parts.runtime.sleep(TICK_INTERVAL).await;
         publish_state(&shared);
-        if std::mem::replace(&mut had_lease, shared.parts.log.has_lease()) && !had_lease {
+        if std::mem::replace(&mut had_lease, shared.log.has_lease()) && !had_lease {
             skua_coverage::error!(
                 "sends and all other changes are refused, because no controller answers"
             );
@@ -264,26 +263,20 @@ fn rules(shared: &ElectorState) -> SyncStateOptions {
 
 /// Applies changed keys, and publishes the size of the sync-state set.
 pub(super) fn publish_state(shared: &ElectorState) {
-    shared.parts.log.with_set(|set, _| {
+    shared.log.with_set(|set, _| {
         set.rules = rules(shared);
-        shared.parts.log.members.store(set.members().len(), Ordering::Relaxed);
+        shared.log.members.store(set.members().len(), Ordering::Relaxed);
     });
 }
 
 /// Sends the replication address to living replicas outside the sync-state set. Java's slaves would
 /// otherwise wait for their next registration at a name server.
 async fn invite(shared: Arc<ElectorState>, epoch: i32) {
-    let runtime = &shared.parts.runtime;
-    let ElectorDependencies { broker, log, .. } = &shared.parts;
-    let invitation = ExchangeBrokerHaInfo {
-        master_ha_address: Some(broker.ha_address().into()),
-        master_address: Some(shared.identity.address.as_str().into()),
-        ..ExchangeBrokerHaInfo::default()
-    };
+    let invitation = shared.parts.invitation();
     loop {
         if let Ok(mut others) = shared.others(epoch).await {
             others.retain(|other| other.alive == Some(true));
-            log.with_set(|set, _| {
+            shared.log.with_set(|set, _| {
                 if others.is_empty() {
                     set.stop_waiting_for_slaves();
                 }
@@ -293,6 +286,6 @@ async fn invite(shared: Arc<ElectorState>, epoch: i32) {
             join_all(addrs.map(|addr| shared.client.request(addr, &invitation, RPC_TIMEOUT_MS)))
                 .await;
         }
-        runtime.sleep(MASTER_ANNOUNCE_INTERVAL).await;
+        shared.parts.runtime.sleep(MASTER_ANNOUNCE_INTERVAL).await;
     }
 }

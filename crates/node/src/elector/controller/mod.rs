@@ -14,15 +14,16 @@ mod roles;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use skua_broker::{Broker, SlaveLinkStatus};
+use skua_broker::SlaveLinkStatus;
 use skua_config::Settings;
 use skua_protocol::ResponseCode;
-use skua_store::{Store, StoreOptions};
-use tokio::sync::{Mutex, watch};
+use skua_store::StoreOptions;
+use tokio::sync::Mutex;
 
+use crate::parts::NodeParts;
 use crate::replica_set::ReplicaSet;
 use crate::replication::EpochLog;
-use crate::role::{BROKER_STOPPING_ERROR, ClosedLog, HandoverError, RoleChanger};
+use crate::role::{BROKER_STOPPING_ERROR, ClosedLog, HandoverError};
 use crate::runtime::{RpcClient, Runtime, Task};
 use controllers::{ControllerClient, refusal};
 use identity::BrokerIdentity;
@@ -33,22 +34,11 @@ const POLL_INTERVAL_MIN: Duration = Duration::from_millis(10);
 /// The pause after a failure.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// The parts of the process that the role depends on.
-pub(crate) struct ElectorDependencies {
-    pub broker: Arc<Broker>,
-    pub store: Arc<Store>,
-    pub log: Arc<EpochLog>,
-    pub replica_set: Arc<ReplicaSet>,
-    pub role: Arc<RoleChanger>,
-    pub settings: Arc<Settings>,
-    pub runtime: Runtime,
-    /// Set to true when the broker has its first role. Name servers do not know it before.
-    pub serves: Arc<watch::Sender<bool>>,
-}
-
 /// The state that all tasks of this module share.
 struct ElectorState {
-    parts: ElectorDependencies,
+    parts: Arc<NodeParts>,
+    replica_set: Arc<ReplicaSet>,
+    log: Arc<EpochLog>,
     identity: BrokerIdentity,
     controllers: Arc<ControllerClient>,
     client: RpcClient,
@@ -71,16 +61,22 @@ impl ControllerElector {
         options.is_controlled = true;
     }
 
-    pub(crate) fn start(parts: ElectorDependencies, address: String) -> anyhow::Result<Self> {
+    pub(crate) fn start(
+        parts: Arc<NodeParts>,
+        replica_set: Arc<ReplicaSet>,
+        log: Arc<EpochLog>,
+        address: String,
+    ) -> anyhow::Result<Self> {
         let runtime = parts.runtime.clone();
         let identity = BrokerIdentity::open(runtime.clone(), &parts.settings, address)?;
         let client = runtime.client();
-        let controllers = ControllerClient::new(&parts, client.clone());
+        let controllers = ControllerClient::new(&parts, replica_set.clone(), client.clone());
         let mut tasks = Vec::new();
         if parts.settings.broker.fetch_controller_addr_by_dns_lookup {
             tasks.push(runtime.spawn(controllers.clone().follow_dns()));
         }
-        let shared = Arc::new(ElectorState { parts, identity, controllers, client });
+        let shared =
+            Arc::new(ElectorState { parts, replica_set, log, identity, controllers, client });
         let roles = Arc::new(Mutex::new(RoleDriver::new(shared.clone())));
         tasks.push(runtime.spawn(run(shared.clone(), roles.clone())));
         Ok(Self { shared, roles, _tasks: tasks })
@@ -116,12 +112,12 @@ impl ManualElections {
     /// Notes where the master's log has ended, before the master has this broker elected.
     pub(crate) async fn expect_election(&self, offset: i64) -> Result<(), String> {
         let shared = self.shared.upgrade().ok_or(BROKER_STOPPING_ERROR)?;
-        let ElectorDependencies { runtime, role, log, .. } = &shared.parts;
+        let NodeParts { runtime, role, .. } = &*shared.parts;
         role.handed_over_at.store(offset as u64, std::sync::atomic::Ordering::SeqCst);
         if offset != master::LOST_LOG_END_OFFSET {
             return Ok(());
         }
-        log.note_incomplete();
+        shared.log.note_incomplete();
         let last_run = role.last_run.clone();
         let is_saved = runtime.spawn_blocking(move |_| last_run.note_behind()).await;
         is_saved.unwrap_or(false).then_some(()).ok_or("it cannot write the file lastRun".to_owned())
@@ -139,7 +135,7 @@ impl ManualElections {
         let stopping = || HandoverError::NothingDone(BROKER_STOPPING_ERROR.to_owned());
         let shared = self.shared.upgrade().ok_or_else(stopping)?;
         let elected = shared.elect_member(id).await;
-        shared.parts.log.ask_controller.notify_one();
+        shared.log.ask_controller.notify_one();
         elected
     }
 }
@@ -184,7 +180,7 @@ async fn run(shared: Arc<ElectorState>, roles: Arc<Mutex<RoleDriver>>) {
             }
         };
         runtime.sleep(POLL_INTERVAL_MIN).await;
-        let _ = runtime.timeout(pause, shared.parts.log.ask_controller.notified()).await;
+        let _ = runtime.timeout(pause, shared.log.ask_controller.notified()).await;
     }
 }
 

@@ -48,16 +48,12 @@ impl ElectorState {
             broker_addr: self.identity.address.as_str().into(),
             broker_name: self.identity.name.as_str().into(),
             broker_id: Some(id),
-            epoch: Some(self.parts.log.epochs().last().unwrap_or(-1)),
+            epoch: Some(self.log.epochs().last().unwrap_or(-1)),
             max_offset: Some(store.appended().0 as i64),
             confirm_offset: Some(store.confirmed().0 as i64),
             heartbeat_timeout_millis: Some(keys.controller_timeout_ms),
             election_priority: Some(keys.broker_election_priority),
-            replica_set_id: self
-                .parts
-                .replica_set
-                .settled_id(store)
-                .map(|id| id.to_string().into()),
+            replica_set_id: self.replica_set.settled_id(store).map(|id| id.to_string().into()),
         }
     }
 

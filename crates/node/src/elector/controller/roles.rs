@@ -15,7 +15,8 @@ use skua_protocol::{Command, ResponseCode};
 
 use super::controllers::{RPC_TIMEOUT_MS, has_no_effect, refusal, start_heartbeats};
 use super::requests::{ElectionKind, ReplicaSetView};
-use super::{ElectorDependencies, ElectorState, POLL_INTERVAL_MIN, master};
+use super::{ElectorState, POLL_INTERVAL_MIN, master};
+use crate::parts::NodeParts;
 use crate::role::{ClosedLog, HandoverError};
 use crate::runtime::{Instant, Task};
 
@@ -59,11 +60,11 @@ impl RoleDriver {
             Some(id) => id,
             None => *self.id.insert(shared.identity.register(&shared.controllers).await?),
         };
-        if shared.parts.log.is_complete() && !shared.parts.broker.lacks_master() {
+        if shared.log.is_complete() && !shared.parts.broker.lacks_master() {
             shared.parts.role.note_caught_up().await;
         }
         let proposed = self.propose(id).await;
-        let questions = shared.parts.log.questions();
+        let questions = shared.log.questions();
         let view = shared.view().await;
         let is_forgotten = match &view {
             Ok(view) => view.epoch == 0 && self.epoch.0 > 0,
@@ -99,7 +100,7 @@ impl RoleDriver {
             return shared.elect(ElectionKind::EndEpoch).await.map(|_| false);
         }
         if is_elected {
-            shared.parts.log.answer(questions);
+            shared.log.answer(questions);
             let is_settled = self.lead(id, view).await?;
             return proposed.map(|()| is_settled);
         }
@@ -113,7 +114,7 @@ impl RoleDriver {
 
     /// Asks for another sync-state set, if this master wants one.
     async fn propose(&self, id: i64) -> anyhow::Result<()> {
-        let log = &self.shared.parts.log;
+        let log = &self.shared.log;
         let Some((Some(wanted), asked_at)) = log.with_set(|set, now| (set.propose(now), now))
         else {
             return Ok(());
@@ -129,7 +130,7 @@ impl RoleDriver {
 
     /// Makes the broker neither master nor slave. Afterwards nothing is appended or confirmed.
     async fn end_role(&mut self, id: i64) {
-        self.shared.parts.log.stop_leading();
+        self.shared.log.stop_leading();
         self.master_tasks.clear();
         self.shared.parts.role.demote(id).await;
     }
@@ -142,7 +143,7 @@ impl RoleDriver {
 
     async fn lead(&mut self, id: i64, view: ReplicaSetView) -> anyhow::Result<bool> {
         let shared = self.shared.clone();
-        let needs_election = shared.parts.log.with_set(|set, now| {
+        let needs_election = shared.log.with_set(|set, now| {
             set.heard(view.set.clone(), view.lease_from);
             set.needs_election(now)
         });
@@ -156,7 +157,7 @@ impl RoleDriver {
             }
             return Ok(!needs_election && !self.hand_over_if_full(id).await?);
         }
-        if let Some(last) = shared.parts.log.epochs().last().filter(|last| *last >= view.epoch) {
+        if let Some(last) = shared.log.epochs().last().filter(|last| *last >= view.epoch) {
             // Each resignation raises the controller's epoch.
             self.resign(id).await;
             bail!("the log has epoch {last} already, so this broker asks for a later one");
@@ -194,8 +195,8 @@ impl RoleDriver {
     }
 
     async fn follow(&self, id: i64, view: ReplicaSetView) -> anyhow::Result<bool> {
-        let runtime = &self.shared.parts.runtime.clone();
-        let ElectorDependencies { broker, log, role, settings, .. } = &self.shared.parts;
+        let NodeParts { runtime, broker, role, settings, .. } = &*self.shared.parts;
+        let log = &self.shared.log;
         // The controller gives the first epoch to any broker that asks.
         let may_lead = !settings.store.async_learner;
         if view.master.is_none() && may_lead && self.shared.elect(ElectionKind::AskedBy(id)).await?
@@ -245,10 +246,9 @@ impl RoleDriver {
     /// Makes another member of the sync-state set the master, while new requests wait. Does nothing
     /// at a slave, or at a master that is alone.
     pub(crate) async fn hand_over(&mut self) -> anyhow::Result<()> {
-        let runtime = &self.shared.parts.runtime.clone();
         let shared = self.shared.clone();
-        let ElectorDependencies { broker, log, .. } = &shared.parts;
-        let has_slaves = log.with_set(|set, _| set.members().len() > 1) == Some(true);
+        let NodeParts { runtime, broker, .. } = &*shared.parts;
+        let has_slaves = shared.log.with_set(|set, _| set.members().len() > 1) == Some(true);
         let Some(id) = self.id.filter(|_| has_slaves) else { return Ok(()) };
         // The controllers may be restarting at the same time, for example in a Helm upgrade.
         let began = runtime.instant();
@@ -281,7 +281,7 @@ impl RoleDriver {
     /// Makes the member `successor` the master, while new requests wait. This broker stays its slave.
     pub(crate) async fn hand_over_to(&mut self, successor: i64) -> anyhow::Result<ClosedLog> {
         let shared = self.shared.clone();
-        let is_member = shared.parts.log.with_set(|set, _| set.members().contains(&successor));
+        let is_member = shared.log.with_set(|set, _| set.members().contains(&successor));
         let Some((id, is_member)) = self.id.zip(is_member) else {
             bail!("this broker is not the master")
         };
@@ -289,7 +289,7 @@ impl RoleDriver {
         let mut others = shared.others(self.epoch.0).await?;
         others.retain(|other| other.broker_id == successor);
         let elected = self.elect_successor(id, &others).await;
-        shared.parts.log.ask_controller.notify_one();
+        shared.log.ask_controller.notify_one();
         elected
     }
 
@@ -339,7 +339,7 @@ impl RoleDriver {
         closed: ClosedLog,
     ) -> Result<ClosedLog, HandoverError> {
         let shared = &self.shared;
-        let ElectorDependencies { role, log, .. } = &shared.parts;
+        let (role, log) = (&shared.parts.role, &shared.log);
         let ready = || {
             let ids: Vec<i64> = log.with_set(|set, _| set.members_with(closed.end.0).collect())?;
             others.iter().find(|other| other.alive == Some(true) && ids.contains(&other.broker_id))
