@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use anyhow::{Context, anyhow};
 use skua_broker::{Broker, LogCompleteness, MasterAddresses, ReplicaSetOptions, Role};
 use skua_config::Settings;
 use skua_protocol::PhysicalOffset;
@@ -20,6 +21,7 @@ use crate::last_run::{LastRun, Verdict};
 use crate::replica_set::ReplicaSet;
 use crate::replication::from_slaves::SLAVE_CONNECT_TIMEOUT_MS;
 use crate::runtime::{Instant, Runtime};
+use crate::text::with_causes;
 
 /// The longest time for which a handover lets requests wait before a successor is ready. Clients give
 /// up after 3 s.
@@ -48,12 +50,12 @@ pub(crate) struct Promotion {
 
 /// Why a handover has failed.
 #[derive(Debug, thiserror::Error)]
-#[error("{0}")]
+#[error("{}", with_causes(.0))]
 pub(crate) enum HandoverError {
     /// No other broker has become master, so this one goes on.
-    NothingDone(String),
+    NothingDone(anyhow::Error),
     /// Another broker may be master, so this one accepts no more requests.
-    Unknown(String),
+    Unknown(anyhow::Error),
 }
 
 /// A log that a handover has closed.
@@ -285,7 +287,7 @@ impl RoleChanger {
         let epoch = {
             let _step = lock(&self.step);
             let Some(epoch) = self.led_epoch().filter(|_| self.broker.is_master()) else {
-                return Err(HandoverError::NothingDone("this broker is not the master".to_owned()));
+                return Err(HandoverError::NothingDone(anyhow!("this broker is not the master")));
             };
             self.broker.forward_to_master();
             self.broker.stop_accepting();
@@ -310,7 +312,7 @@ impl RoleChanger {
     }
 
     /// Goes on after its time limits, because an operator may want to leave a slow disk.
-    async fn close_log(self: &Arc<Self>, epoch: i64, since: Instant) -> Result<ClosedLog, String> {
+    async fn close_log(self: &Arc<Self>, epoch: i64, since: Instant) -> anyhow::Result<ClosedLog> {
         let Self { runtime, broker, store, .. } = &**self;
         let left = |limit: Duration| limit.saturating_sub(runtime.elapsed(since));
         let was_idle = self.wait_until(CONFIRM_TIMEOUT, || broker.is_idle()).await;
@@ -323,8 +325,8 @@ impl RoleChanger {
             let _step = lock(&own.step);
             (own.led_epoch() == Some(epoch)).then(|| own.broker.close_log(runtime.now()))
         });
-        let end = closed.await.map_err(|error| error.to_string())?;
-        let end = end.ok_or("an election has ended the role of this master meanwhile")?;
+        let end =
+            closed.await?.context("an election has ended the role of this master meanwhile")?;
         // With `SYNC_FLUSH`, slaves get only records that are on the disk.
         if store.copyable() < end {
             let _ = runtime.timeout(left(HANDOVER_TIMEOUT), store.flushed(end)).await;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use anyhow::{Context, Error};
 use skua_broker::RoleRequest;
 use skua_protocol::Command;
 use skua_protocol::service::BoxFuture;
@@ -11,6 +12,7 @@ use crate::elector::raft::RaftAdmin;
 use crate::role::{BROKER_STOPPING_ERROR, RoleChanger};
 use crate::runtime::Runtime;
 use crate::switch::MasterSwitch;
+use crate::text::with_causes;
 
 /// Further requests wait at their connections.
 const QUEUED_REQUESTS_MAX: usize = 64;
@@ -46,23 +48,22 @@ pub(crate) async fn serve(
     group: Option<Arc<RaftAdmin>>,
 ) {
     while let Some((request, reply)) = requests.recv().await {
-        let (switch, group) =
-            (switch.clone().ok_or(IN_GROUP_ERROR), group.clone().ok_or(NO_GROUP_ERROR));
-        let (role, ok) = (role.clone(), Command::success());
+        let (role, switch, group) = (role.clone(), switch.clone(), group.clone());
         let answer = async move {
-            Ok(match request {
+            let (switch, group) = (switch.context(IN_GROUP_ERROR), group.context(NO_GROUP_ERROR));
+            let ok = Command::success();
+            anyhow::Ok(match request {
                 RoleRequest::MasterIsAt(it) => {
-                    role.master_found(
-                        it.master_ha_address.as_deref(),
-                        it.master_address.as_deref(),
-                    );
+                    let (ha, address) = (it.master_ha_address, it.master_address);
+                    role.master_found(ha.as_deref(), address.as_deref());
                     ok
                 }
                 RoleRequest::HandOver(it) => ok.with_header(&switch?.hand_over(it).await?),
                 RoleRequest::TakeOver(it) => ok.with_header(&switch?.take_over(it).await?),
-                RoleRequest::Raft(it) => group?.handle(it).await?,
+                RoleRequest::Raft(it) => group?.handle(it).await.map_err(Error::msg)?,
             })
         };
-        runtime.detach(async move { drop(reply.send(answer.await)) });
+        runtime
+            .detach(async move { drop(reply.send(answer.await.map_err(|it| with_causes(&it)))) });
     }
 }

@@ -14,6 +14,7 @@ mod java_takeover;
 use std::sync::Arc;
 use std::time::Duration;
 
+use anyhow::{Context, anyhow, bail, ensure};
 use skua_broker::{LogCompleteness, MasterAddresses, Role};
 use skua_config::BrokerRole;
 use skua_protocol::Command;
@@ -74,8 +75,8 @@ impl MasterSwitch {
     }
 
     /// Does the master's part. If the master is RocketMQ, its slave does both parts.
-    pub(crate) async fn hand_over(&self, asked: HandOver) -> Result<HandOverResponse, String> {
-        let _busy = self.busy.try_lock().map_err(|_| "another change of roles is running")?;
+    pub(crate) async fn hand_over(&self, asked: HandOver) -> anyhow::Result<HandOverResponse> {
+        let _busy = self.busy.try_lock().ok().context("another change of roles is running")?;
         let millis = |ms: Option<i64>| Some(Duration::from_millis(u64::try_from(ms?).ok()?));
         let catch_up = millis(asked.timeout_millis).unwrap_or(CATCH_UP_TIMEOUT);
         let NodeParts { runtime, role, broker, store, .. } = &*self.parts;
@@ -87,9 +88,7 @@ impl MasterSwitch {
                 JavaTakeover { switch: self, parts: &self.parts, id: asked.broker_id, master };
             return takeover.run(catch_up, refresh).await;
         }
-        if !broker.is_master() {
-            return Err("this broker is not the master".to_owned());
-        }
+        ensure!(broker.is_master(), "this broker is not the master");
         if let Some(elections) = &self.elections {
             let log = elections.hand_over(asked.broker_id).await?;
             role.wait_until(RETRY_TIMEOUT, || broker.master_address().is_some()).await;
@@ -119,7 +118,7 @@ impl MasterSwitch {
             Err(HandoverError::NothingDone(cause)) => Err(cause),
             Err(HandoverError::Unknown(cause)) => {
                 role.follow(id).await;
-                Err(format!(
+                Err(anyhow!(
                     "it is not known whether {slave} has become master: {cause}. This broker is a \
                      slave now. If the other one stays a slave, too, it may still become master later. \
                      Stop both. If both files then say brokerRole=SLAVE, set brokerRole and \
@@ -137,7 +136,7 @@ impl MasterSwitch {
         log: ClosedLog,
     ) -> Result<(TakeOverResponse, ClosedLog), HandoverError> {
         if !log.was_idle {
-            return Err(HandoverError::NothingDone("earlier requests do not end".to_owned()));
+            return Err(HandoverError::NothingDone(anyhow!("earlier requests do not end")));
         }
         let held = self.wait_held(id, log.time_left(&self.parts.runtime), || log.end.0).await;
         held.map_err(HandoverError::NothingDone)?;
@@ -145,22 +144,18 @@ impl MasterSwitch {
         let take_over = TakeOver {
             master_address: self.parts.broker.unregistration().broker_addr,
             offset: log.end.0 as i64,
-            broker_role: text(kind).into(),
+            broker_role: kind.name().into(),
         };
         let taken = match self.save(BrokerRole::Slave, id).await {
-            Ok(()) => {
-                let request = Command::request(&take_over);
-                let answer = self.ask(addr, request).await;
-                answer.and_then(|it| {
-                    it.header().map_err(|error| HandoverError::Unknown(error.to_string()))
-                })
-            }
+            Ok(()) => self.ask(addr, Command::request(&take_over)).await.and_then(|answer| {
+                answer.header().map_err(|error| HandoverError::Unknown(error.into()))
+            }),
             Err(cause) => Err(HandoverError::NothingDone(cause)),
         };
         if matches!(taken, Err(HandoverError::NothingDone(_)))
             && let Err(error) = self.save(kind, MASTER_ID).await
         {
-            skua_coverage::error!(error, "the role for the next start cannot be saved");
+            skua_coverage::error!(%error, "the role for the next start cannot be saved");
         }
         taken.map(|taken| (taken, log))
     }
@@ -171,7 +166,7 @@ impl MasterSwitch {
         id: i64,
         limit: Duration,
         wanted: impl Fn() -> u64,
-    ) -> Result<(), String> {
+    ) -> anyhow::Result<()> {
         let NodeParts { runtime, store, replicas, .. } = &*self.parts;
         let began = runtime.instant();
         loop {
@@ -189,23 +184,21 @@ impl MasterSwitch {
                 None => {
                     let known: Vec<_> =
                         views.iter().filter_map(|view| view.progress.broker_id).collect();
-                    return Err(format!(
+                    bail!(
                         "no Skua slave with broker id {id} follows this master (those that do: \
                          {known:?}); a slave of RocketMQ is made master by hand"
-                    ));
+                    );
                 }
-                Some(held) => {
-                    return Err(format!(
-                        "the slave has the log up to {held}, not up to {wanted}, within {} ms",
-                        limit.as_millis()
-                    ));
-                }
+                Some(held) => bail!(
+                    "the slave has the log up to {held}, not up to {wanted}, within {} ms",
+                    limit.as_millis()
+                ),
             }
         }
     }
 
     /// Does the slave's part. If the question is repeated, the answer is the same.
-    pub(crate) async fn take_over(&self, asked: TakeOver) -> Result<TakeOverResponse, String> {
+    pub(crate) async fn take_over(&self, asked: TakeOver) -> anyhow::Result<TakeOverResponse> {
         let _busy = self.busy.lock().await;
         let NodeParts { runtime, role, broker, store, .. } = &*self.parts;
         let answer = TakeOverResponse { ha_address: broker.ha_address().into() };
@@ -216,15 +209,11 @@ impl MasterSwitch {
         let id = match broker.role() {
             // This broker took over before, and the answer was lost. It may have restarted since.
             Role::Master => return Ok(answer),
-            Role::Neither(id) => {
-                return Err(format!("this broker is not a slave; its brokerId is {id}"));
-            }
+            Role::Neither(id) => bail!("this broker is not a slave; its brokerId is {id}"),
             Role::Slave(id) => id,
         };
         let (held, end) = (store.appended().0, asked.offset as u64);
-        if held != end {
-            return Err(format!("the slave's log ends at {held}, the master's at {end}"));
-        }
+        ensure!(held == end, "the slave's log ends at {held}, the master's at {end}");
         role.stop_following().await;
         let kind = match &*asked.broker_role {
             "SYNC_MASTER" => BrokerRole::SyncMaster,
@@ -250,10 +239,10 @@ impl MasterSwitch {
         loop {
             let cause = match client.call(addr, request.clone(), RESPONSE_TIMEOUT_MS).await {
                 Ok(answer) if answer.code == 0 => return Ok(answer),
-                Ok(answer) => format!("{addr}: {}", answer.remark.unwrap_or_default()),
+                Ok(answer) => anyhow!("{addr}: {}", answer.remark.unwrap_or_default()),
                 Err(error) => {
                     has_open_attempt |= !error.is_not_sent();
-                    error.to_string()
+                    error.into()
                 }
             };
             if !has_open_attempt {
@@ -267,7 +256,7 @@ impl MasterSwitch {
     }
 
     /// After an error, the configuration file has the role of the slave `id`.
-    async fn become_master(&self, kind: BrokerRole, id: i64) -> Result<BoxFuture<()>, String> {
+    async fn become_master(&self, kind: BrokerRole, id: i64) -> anyhow::Result<BoxFuture<()>> {
         let promotion = Promotion {
             // The log gets the epoch after its last one, if that is later.
             epoch: Some(self.parts.broker.leadership().epoch.saturating_add(1)),
@@ -277,8 +266,7 @@ impl MasterSwitch {
         // After a power cut, a master with a shorter log would make the other broker truncate its own.
         let (store, last_run) = (self.parts.store.clone(), self.parts.role.last_run.clone());
         let flush = move |_: &Runtime| store.flush_now().map(|()| last_run.set(Verdict::Complete));
-        let flushed = self.parts.runtime.spawn_blocking(flush).await;
-        flushed.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
+        self.parts.runtime.spawn_blocking(flush).await??;
         if let Err(cause) = self.save(kind, MASTER_ID).await {
             // The write may have failed only at its last sync.
             let _ = self.save(BrokerRole::Slave, id).await;
@@ -292,25 +280,16 @@ impl MasterSwitch {
         let mut has_failed = false;
         while let Err(error) = self.save(BrokerRole::Slave, id).await {
             if !std::mem::replace(&mut has_failed, true) {
-                skua_coverage::error!(error, "the role of slave cannot be saved again");
+                skua_coverage::error!(%error, "the role of slave cannot be saved again");
             }
             self.parts.runtime.sleep(RETRY_DELAY).await;
         }
-        Err(with_causes(&error))
+        bail!(with_causes(&error))
     }
 
     /// Saves the role for the next start.
-    async fn save(&self, kind: BrokerRole, id: i64) -> Result<(), String> {
+    async fn save(&self, kind: BrokerRole, id: i64) -> anyhow::Result<()> {
         let broker = self.parts.broker.clone();
-        let saved = self.parts.runtime.spawn_blocking(move |_| broker.note_role(kind, id)).await;
-        saved.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
-    }
-}
-
-fn text(role: BrokerRole) -> &'static str {
-    match role {
-        BrokerRole::AsyncMaster => "ASYNC_MASTER",
-        BrokerRole::SyncMaster => "SYNC_MASTER",
-        BrokerRole::Slave => "SLAVE",
+        Ok(self.parts.runtime.spawn_blocking(move |_| broker.note_role(kind, id)).await??)
     }
 }

@@ -1,9 +1,10 @@
 //! Asks a broker of Skua or RocketMQ about its log.
 
 use anyhow::Context;
+use skua_config::Properties;
 use skua_protocol::body::KvTable;
-use skua_protocol::json;
 use skua_protocol::request::{GetBrokerConfig, GetBrokerRuntimeInfo};
+use skua_protocol::{Command, json};
 
 use crate::runtime::RpcClient;
 
@@ -19,17 +20,10 @@ pub(crate) async fn survey(
     let offset = |key: &str| table.get(key)?.parse::<i64>().ok();
     let end = offset("commitLogMaxOffset").context("its answer does not say where its log ends")?;
     let min = offset("commitLogMinOffset").unwrap_or(0);
-    let config = GetBrokerConfig {};
-    let answer = client.call(addr, skua_protocol::Command::request(&config), limit_ms);
-    let answer = answer.await?;
-    let text = String::from_utf8_lossy(&answer.body);
-    let value = |key: &str| {
-        let given = text.lines().filter_map(|line| line.split_once('='));
-        given.filter(|(name, _)| name.trim() == key).map(|(_, value)| value.trim()).next_back()
-    };
+    let keys = config_of(client, addr, limit_ms).await?;
     let (host, port) = addr.rsplit_once(':').context("an address without a port")?;
-    let ha_host = value("brokerIP2").filter(|host| !host.is_empty()).unwrap_or(host);
-    let ha_port = match value("haListenPort").and_then(|port| port.parse::<u16>().ok()) {
+    let ha_host = keys.get("brokerIP2").filter(|host| !host.is_empty()).unwrap_or(host);
+    let ha_port = match keys.get("haListenPort").and_then(|port| port.parse::<u16>().ok()) {
         Some(port) if port > 0 => port,
         _ => port.parse::<u16>()?.saturating_add(1),
     };
@@ -38,9 +32,19 @@ pub(crate) async fn survey(
         end: end.max(0) as u64,
         ha: crate::text::host_and_port(ha_host, i32::from(ha_port)),
         // Only Skua has this key.
-        is_skua: value("slaveRefill").is_some(),
-        has_controller: value("enableControllerMode") == Some("true"),
+        is_skua: keys.get("slaveRefill").is_some(),
+        has_controller: keys.get("enableControllerMode") == Some("true"),
     })
+}
+
+/// The configuration of a broker. It is empty if the broker refuses the question.
+pub(crate) async fn config_of(
+    client: &RpcClient,
+    addr: &str,
+    limit_ms: u64,
+) -> anyhow::Result<Properties> {
+    let answer = client.call(addr, Command::request(&GetBrokerConfig {}), limit_ms).await?;
+    Ok(Properties::parse(&answer.body, addr))
 }
 
 pub(crate) struct PeerLogInfo {

@@ -15,19 +15,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use anyhow::{Context, anyhow, bail, ensure};
 use futures_util::future::join_all;
 use skua_broker::{MasterClient, Role, TakeoverPhase};
-use skua_config::{BrokerRole, Properties};
+use skua_config::BrokerRole;
 use skua_protocol::body::{ClusterInfo, KvTable};
 use skua_protocol::names::MASTER_ID;
 use skua_protocol::request::{
-    GetBrokerClusterInfo, GetBrokerConfig, GetBrokerRuntimeInfo, HandOverResponse,
-    UpdateBrokerConfig,
+    GetBrokerClusterInfo, GetBrokerRuntimeInfo, HandOverResponse, UpdateBrokerConfig,
 };
 use skua_protocol::{Command, PhysicalOffset, json};
 
 use super::{LAG_BYTES_MAX, MasterSwitch, RESPONSE_TIMEOUT_MS, RETRY_DELAY, RETRY_TIMEOUT};
 use crate::parts::NodeParts;
+use crate::replication::peer_log::config_of;
 use crate::role::HandoverError;
 use crate::runtime::Instant;
 
@@ -54,11 +55,11 @@ impl JavaTakeover<'_> {
         &self,
         catch_up: Duration,
         refresh: Duration,
-    ) -> Result<HandOverResponse, String> {
+    ) -> anyhow::Result<HandOverResponse> {
         let mut stops = self.switch.stops.subscribe();
         let prepared = tokio::select! {
             biased;
-            () = async { drop(stops.wait_for(|stops| *stops).await) } => Err("this broker stops".to_owned()),
+            () = async { drop(stops.wait_for(|stops| *stops).await) } => Err(anyhow!("this broker stops")),
             prepared = self.prepare(catch_up, refresh) => prepared,
         };
         let moved = match prepared {
@@ -76,17 +77,17 @@ impl JavaTakeover<'_> {
                 Ok(HandOverResponse { master_address, offset: end.0 as i64, waited_millis })
             }
             Err(HandoverError::NothingDone(cause)) => {
-                skua_coverage::warn!(cause, "the role is not taken over");
+                skua_coverage::warn!(%cause, "the role is not taken over");
                 self.give_routes_back(refresh).await;
                 Err(match self.check_roles() {
-                    Ok(()) => format!("{cause}. {master} is still the master"),
-                    Err(_) => format!("{cause}. `skua cluster status` shows the roles"),
+                    Ok(()) => anyhow!("{cause}. {master} is still the master"),
+                    Err(_) => anyhow!("{cause}. `skua cluster status` shows the roles"),
                 })
             }
             Err(HandoverError::Unknown(cause)) => {
                 self.parts.broker.set_takeover(None).await;
                 self.parts.role.follow(self.id).await;
-                Err(format!(
+                Err(anyhow!(
                     "{cause}. Both brokers may be slaves now. Stop {master}. Then set brokerRole and \
                      brokerId=0 in its file, and start it"
                 ))
@@ -100,14 +101,9 @@ impl JavaTakeover<'_> {
             return;
         }
         self.parts.broker.set_takeover(Some(TakeoverPhase::Reverting)).await;
-        let own = self.parts.broker.unregistration().broker_addr;
-        let has_left = || async {
-            // A name server that does not answer may still name this broker.
-            let names_other = |(_, members): (_, Result<BTreeMap<i64, String>, _>)| {
-                members.is_ok_and(|it| it.get(&MASTER_ID).is_none_or(|master| own != *master))
-            };
-            self.routes().await.into_iter().all(names_other)
-        };
+        // A name server that does not answer may still name this broker.
+        let names_other = |route: anyhow::Result<Route>| route.is_ok_and(|it| !it.is_own);
+        let has_left = || async { self.routes().await.into_iter().all(names_other) };
         // A controller may have elected another broker, which must register too.
         let replaced = async {
             while !self.parts.broker.is_master() && !has_left().await {
@@ -126,11 +122,11 @@ impl JavaTakeover<'_> {
         MasterClient::new(self.parts.broker.clone(), &self.master)
     }
 
-    fn check_roles(&self) -> Result<(), String> {
+    fn check_roles(&self) -> anyhow::Result<()> {
         let leadership = self.parts.broker.leadership();
         let is_same = leadership.role == Role::Slave(self.id)
             && leadership.master.address.as_ref() == Some(&self.master);
-        is_same.then_some(()).ok_or_else(|| "the roles have changed meanwhile".to_owned())
+        is_same.then_some(()).context("the roles have changed meanwhile")
     }
 
     /// Moves the clients here, lets their requests wait, and copies the tables.
@@ -138,7 +134,7 @@ impl JavaTakeover<'_> {
         &self,
         catch_up: Duration,
         refresh: Duration,
-    ) -> Result<PreparedTakeover, String> {
+    ) -> anyhow::Result<PreparedTakeover> {
         let (runtime, broker) = (&self.parts.runtime, &self.parts.broker);
         self.repeat(catch_up, RETRY_DELAY, || self.check_near()).await?;
         broker.forward_to_master();
@@ -151,7 +147,7 @@ impl JavaTakeover<'_> {
         );
         tokio::select! {
             biased;
-            cause = self.until_out_of_routes() => return Err(cause),
+            cause = self.until_out_of_routes() => bail!(cause),
             () = runtime.sleep(refresh) => {}
         }
         self.repeat(catch_up, ROUTE_POLL_INTERVAL, || async {
@@ -160,12 +156,11 @@ impl JavaTakeover<'_> {
             let (kind, has_buffer) = self.masters_keys().await?;
             // The promotion flushes the log while requests wait, so little must be left for it.
             let store = self.parts.store.clone();
-            let flushed = runtime.spawn_blocking(move |_| store.flush_now()).await;
-            flushed.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
+            runtime.spawn_blocking(move |_| store.flush_now()).await??;
             let held_since = runtime.instant();
             drop(broker.set_takeover(Some(TakeoverPhase::Holding)));
             let copied = runtime.timeout(FINAL_SYNC_TIMEOUT, self.copy_tables(has_buffer)).await;
-            let slow = |_| format!("the master's tables were not copied in {FINAL_SYNC_TIMEOUT:?}");
+            let slow = |_| anyhow!("the master's tables were not copied in {FINAL_SYNC_TIMEOUT:?}");
             if let Err(cause) = copied.map_err(slow).flatten() {
                 drop(broker.set_takeover(Some(TakeoverPhase::Forwarding)));
                 return Err(cause);
@@ -176,12 +171,12 @@ impl JavaTakeover<'_> {
     }
 
     /// Repeats `attempt` until it succeeds or `limit` is over. Ends when the master changes.
-    async fn repeat<T, Attempt: Future<Output = Result<T, String>>>(
+    async fn repeat<T, Attempt: Future<Output = anyhow::Result<T>>>(
         &self,
         limit: Duration,
         pause: Duration,
         attempt: impl Fn() -> Attempt,
-    ) -> Result<T, String> {
+    ) -> anyhow::Result<T> {
         let began = self.parts.runtime.instant();
         loop {
             self.check_roles()?;
@@ -195,108 +190,93 @@ impl JavaTakeover<'_> {
     }
 
     /// Fails unless this slave lacks only little of the log, and can be elected.
-    async fn check_near(&self) -> Result<(), String> {
-        let end = self.tables().check_log().await.map_err(|error| error.to_string())?.0;
+    async fn check_near(&self) -> anyhow::Result<()> {
+        let end = self.tables().check_log().await?.0;
         let held = self.parts.store.appended().0;
-        if !self.parts.broker.is_connected_to_java_master() {
-            return Err("this slave does not follow a master of RocketMQ".to_owned());
-        }
-        if held.saturating_add(LAG_BYTES_MAX) < end {
-            return Err(format!("the slave has the log up to {held}, not up to {end}"));
-        }
+        let follows = self.parts.broker.is_connected_to_java_master();
+        ensure!(follows, "this slave does not follow a master of RocketMQ");
+        let is_near = held.saturating_add(LAG_BYTES_MAX) >= end;
+        ensure!(is_near, "the slave has the log up to {held}, not up to {end}");
         match &self.switch.elections {
             Some(elections) => elections.check_in_sync(self.id).await,
             None => Ok(()),
         }
     }
 
-    /// The brokers of this name by id, at each name server.
-    async fn routes(&self) -> Vec<(String, Result<BTreeMap<i64, String>, String>)> {
-        let name = &self.parts.broker.unregistration().broker_name;
-        let members = |addr: String| async move {
-            let asked = GetBrokerClusterInfo {};
-            let answer =
-                self.parts.client.request_with_body(&addr, &asked, "", RESPONSE_TIMEOUT_MS).await;
-            let info = answer.map_err(|error| error.to_string()).and_then(|((), body)| {
-                json::from_trusted::<ClusterInfo>(&body).map_err(|error| error.to_string())
-            });
-            let data = info.map(|mut info| info.broker_addr_table.remove(&**name));
-            (addr, data.map(|data| data.unwrap_or_default().broker_addrs))
+    /// The route of this broker name at each name server.
+    async fn routes(&self) -> Vec<anyhow::Result<Route>> {
+        let NodeParts { broker, client, name_servers, .. } = self.parts;
+        let (own, asked) = (&broker.unregistration(), &GetBrokerClusterInfo {});
+        let ask = |addr: String| async move {
+            let ((), body) =
+                client.request_with_body(&addr, asked, "", RESPONSE_TIMEOUT_MS).await?;
+            let mut names = json::from_trusted::<ClusterInfo>(&body)?.broker_addr_table;
+            let mut slaves = names.remove(&*own.broker_name).unwrap_or_default().broker_addrs;
+            let is_own = slaves.remove(&MASTER_ID).is_some_and(|master| own.broker_addr == master);
+            anyhow::Ok(Route { addr, is_own, slaves })
         };
-        join_all(self.parts.name_servers.now().into_iter().map(members)).await
+        join_all(name_servers.now().into_iter().map(ask)).await
     }
 
     /// Ends when a name server lacks this broker as the master, for example after a restart. Clients
     /// may then get the old route again.
     async fn until_out_of_routes(&self) -> String {
-        let own = self.parts.broker.unregistration().broker_addr;
         loop {
             self.parts.runtime.sleep(ROUTE_POLL_INTERVAL).await;
-            for (addr, members) in self.routes().await {
-                if members.is_ok_and(|it| it.get(&MASTER_ID).is_none_or(|master| own != *master)) {
-                    return format!("the name server {addr} no longer sends clients to the slave");
-                }
+            let routes = self.routes().await;
+            if let Some(Route { addr, .. }) = routes.into_iter().flatten().find(|it| !it.is_own) {
+                return format!("the name server {addr} no longer sends clients to the slave");
             }
         }
     }
 
     /// Fails unless all name servers name this broker as the master. Returns the other slaves.
-    async fn slaves_in_routes(&self) -> Result<BTreeSet<String>, String> {
-        let (own, mut slaves) = (self.parts.broker.unregistration().broker_addr, BTreeSet::new());
-        for (addr, members) in self.routes().await {
-            let mut members = members?;
-            if members.remove(&MASTER_ID).is_none_or(|master| own != master) {
-                return Err(format!("the name server {addr} does not send clients to the slave"));
-            }
-            slaves.extend(members.into_values());
+    async fn slaves_in_routes(&self) -> anyhow::Result<BTreeSet<String>> {
+        let mut all = BTreeSet::new();
+        for route in self.routes().await {
+            let Route { addr, is_own, slaves } = route?;
+            ensure!(is_own, "the name server {addr} does not send clients to the slave");
+            all.extend(slaves.into_values());
         }
-        Ok(slaves)
+        Ok(all)
     }
 
     /// The master's `brokerRole`, and its `transientStorePoolEnable`.
-    async fn masters_keys(&self) -> Result<(BrokerRole, bool), String> {
-        let (master, asked) = (&self.master, GetBrokerConfig {});
-        let answer =
-            self.parts.client.call(master, Command::request(&asked), RESPONSE_TIMEOUT_MS).await;
-        let keys = Properties::parse(&answer.map_err(|error| error.to_string())?.body, master);
-        let value = |key| keys.iter().find(|entry| entry.key == key).map(|entry| &*entry.value);
-        let has_buffer = value("transientStorePoolEnable") == Some("true");
-        match value("brokerRole") {
+    async fn masters_keys(&self) -> anyhow::Result<(BrokerRole, bool)> {
+        let master = &self.master;
+        let keys = config_of(&self.parts.client, master, RESPONSE_TIMEOUT_MS).await?;
+        let has_buffer = keys.get("transientStorePoolEnable") == Some("true");
+        match keys.get("brokerRole") {
             Some("SYNC_MASTER") => Ok((BrokerRole::SyncMaster, has_buffer)),
             Some("ASYNC_MASTER") => Ok((BrokerRole::AsyncMaster, has_buffer)),
-            _ => Err(format!("the configuration of {master} does not name a master's brokerRole")),
+            _ => bail!("the configuration of {master} does not name a master's brokerRole"),
         }
     }
 
     /// The end of the master's log. Fails while acknowledged records may still be in a buffer after
     /// that end, which happens with `transientStorePoolEnable`.
-    async fn final_end(&self) -> Result<u64, String> {
+    async fn final_end(&self) -> anyhow::Result<u64> {
         let (asked, limit_ms) = (GetBrokerRuntimeInfo {}, RETRY_TIMEOUT.as_millis() as u64);
         let answer = self.parts.client.request_with_body(&self.master, &asked, "", limit_ms).await;
-        let ((), body) = answer.map_err(|error| error.to_string())?;
-        let KvTable { table } = json::from_trusted(&body).map_err(|error| error.to_string())?;
+        let KvTable { table } = json::from_trusted(&answer?.1)?;
         if let Some(rest) = table.get("remainHowManyDataToCommit").filter(|rest| *rest != "0 B") {
-            return Err(format!("the master has not written {rest} to its log"));
+            bail!("the master has not written {rest} to its log");
         }
         let end = table.get("commitLogMaxOffset").and_then(|end| end.parse::<i64>().ok());
-        Ok(end.ok_or("the master does not say where its log ends")?.max(0) as u64)
+        Ok(end.context("the master does not say where its log ends")?.max(0) as u64)
     }
 
     /// Waits for the forwarded requests, and copies the tables and the log as they are then.
-    async fn copy_tables(&self, has_buffer: bool) -> Result<(), String> {
-        self.parts.role.wait_until(FINAL_SYNC_TIMEOUT, || self.parts.broker.is_idle()).await;
-        let progress = self.tables().copy_tables().await.map_err(|error| error.to_string())?;
+    async fn copy_tables(&self, has_buffer: bool) -> anyhow::Result<()> {
+        let NodeParts { runtime, role, broker, store, .. } = self.parts;
+        role.wait_until(FINAL_SYNC_TIMEOUT, || broker.is_idle()).await;
+        let progress = self.tables().copy_tables().await?;
         let mut end = progress.log_end.0;
         if has_buffer {
             end = self.repeat(FINAL_SYNC_TIMEOUT, RETRY_DELAY, || self.final_end()).await?;
         }
-        self.parts
-            .role
-            .wait_until(FINAL_SYNC_TIMEOUT, || self.parts.store.appended().0 >= end)
-            .await;
-        let applied =
-            self.parts.runtime.spawn_blocking(move |runtime| progress.apply(runtime.now()));
-        applied.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+        role.wait_until(FINAL_SYNC_TIMEOUT, || store.appended().0 >= end).await;
+        Ok(runtime.spawn_blocking(move |runtime| progress.apply(runtime.now())).await??)
     }
 
     /// Returns the end of the old master's log.
@@ -309,9 +289,9 @@ impl JavaTakeover<'_> {
             // The election may have taken effect although its answer is lost.
             let (limit, cause) = match elections.elect(self.id).await {
                 Ok(()) => {
-                    (RETRY_TIMEOUT, "this broker is elected, but is not the master yet".to_owned())
+                    (RETRY_TIMEOUT, anyhow!("this broker is elected, but is not the master yet"))
                 }
-                Err(error) => (FINAL_SYNC_TIMEOUT, error.to_string()),
+                Err(error) => (FINAL_SYNC_TIMEOUT, error.into()),
             };
             // The controller decides the roles, so only the routes are this broker's to undo.
             let leads = self.parts.role.wait_until(limit, || self.parts.broker.is_master()).await;
@@ -322,7 +302,7 @@ impl JavaTakeover<'_> {
         let end = PhysicalOffset(end.map_err(HandoverError::Unknown)?);
         if !self.parts.role.wait_until(RETRY_TIMEOUT, || self.parts.store.appended() >= end).await {
             let (held, end) = (self.parts.store.appended().0, end.0);
-            let cause = format!("the slave's log ends at {held}, the master's at {end}");
+            let cause = anyhow!("the slave's log ends at {held}, the master's at {end}");
             return Err(HandoverError::Unknown(cause));
         }
         self.parts.role.stop_following().await;
@@ -352,6 +332,14 @@ impl JavaTakeover<'_> {
         }))
         .await;
     }
+}
+
+/// The brokers of this name, as the name server at `addr` lists them.
+struct Route {
+    addr: String,
+    /// This broker is listed as the master.
+    is_own: bool,
+    slaves: BTreeMap<i64, String>,
 }
 
 /// The state just before the master loses its role.

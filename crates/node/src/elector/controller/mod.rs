@@ -14,6 +14,7 @@ mod roles;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use anyhow::{Context, ensure};
 use skua_broker::SlaveLinkStatus;
 use skua_config::Settings;
 use skua_protocol::ResponseCode;
@@ -103,15 +104,14 @@ pub(crate) struct ManualElections {
 
 impl ManualElections {
     /// Hands the role of this master to the member `id` of the sync-state set.
-    pub(crate) async fn hand_over(&self, id: i64) -> Result<ClosedLog, String> {
-        let roles = self.roles.upgrade().ok_or(BROKER_STOPPING_ERROR)?;
-        let handed = roles.lock().await.hand_over_to(id).await;
-        handed.map_err(|error| crate::text::with_causes(&error))
+    pub(crate) async fn hand_over(&self, id: i64) -> anyhow::Result<ClosedLog> {
+        let roles = self.roles.upgrade().context(BROKER_STOPPING_ERROR)?;
+        roles.lock().await.hand_over_to(id).await
     }
 
     /// Notes where the master's log has ended, before the master has this broker elected.
-    pub(crate) async fn expect_election(&self, offset: i64) -> Result<(), String> {
-        let shared = self.shared.upgrade().ok_or(BROKER_STOPPING_ERROR)?;
+    pub(crate) async fn expect_election(&self, offset: i64) -> anyhow::Result<()> {
+        let shared = self.shared.upgrade().context(BROKER_STOPPING_ERROR)?;
         let NodeParts { runtime, role, .. } = &*shared.parts;
         role.handed_over_at.store(offset as u64, std::sync::atomic::Ordering::SeqCst);
         if offset != master::LOST_LOG_END_OFFSET {
@@ -120,20 +120,20 @@ impl ManualElections {
         shared.log.note_incomplete();
         let last_run = role.last_run.clone();
         let is_saved = runtime.spawn_blocking(move |_| last_run.note_behind()).await;
-        is_saved.unwrap_or(false).then_some(()).ok_or("it cannot write the file lastRun".to_owned())
+        is_saved.unwrap_or(false).then_some(()).context("it cannot write the file lastRun")
     }
 
     /// Fails unless the broker `id` is in the sync-state set.
-    pub(crate) async fn check_in_sync(&self, id: i64) -> Result<(), String> {
-        let view = self.shared.upgrade().ok_or(BROKER_STOPPING_ERROR)?.view().await;
-        let set = view.map_err(|error| crate::text::with_causes(&error))?.set.sync_state_set;
-        set.contains(&id).then_some(()).ok_or(format!("broker {id} is not in the sync-state set"))
+    pub(crate) async fn check_in_sync(&self, id: i64) -> anyhow::Result<()> {
+        let view = self.shared.upgrade().context(BROKER_STOPPING_ERROR)?.view().await?;
+        ensure!(view.set.sync_state_set.contains(&id), "broker {id} is not in the sync-state set");
+        Ok(())
     }
 
     /// Has the controller elect this slave, whose id is `id`.
     pub(crate) async fn elect(&self, id: i64) -> Result<(), HandoverError> {
-        let stopping = || HandoverError::NothingDone(BROKER_STOPPING_ERROR.to_owned());
-        let shared = self.shared.upgrade().ok_or_else(stopping)?;
+        let shared = self.shared.upgrade().context(BROKER_STOPPING_ERROR);
+        let shared = shared.map_err(HandoverError::NothingDone)?;
         let elected = shared.elect_member(id).await;
         shared.log.ask_controller.notify_one();
         elected

@@ -1,6 +1,6 @@
 //! The requests of a registered broker to its controller.
 
-use anyhow::Context;
+use anyhow::{Context, anyhow};
 use skua_controller::{CANDIDATES_FIELD, UNCLEAN_ELECTION_FIELD};
 use skua_protocol::body::{BrokerReplicasInfo, ReplicaIdentity, SyncStateSet};
 use skua_protocol::request::{
@@ -108,14 +108,10 @@ impl ElectorState {
 
     /// Has the controller elect the member `id` of the sync-state set.
     pub(super) async fn elect_member(&self, id: i64) -> Result<(), HandoverError> {
-        match self.elect(ElectionKind::Of(id)).await {
-            Ok(true) => Ok(()),
-            // One cause of a refusal is that another broker is the master already.
-            Ok(false) => {
-                Err(HandoverError::Unknown(format!("the controller does not elect broker {id}")))
-            }
-            Err(error) => Err(HandoverError::Unknown(crate::text::with_causes(&error))),
-        }
+        let is_elected = self.elect(ElectionKind::Of(id)).await.map_err(HandoverError::Unknown)?;
+        // One cause of a refusal is that another broker is the master already.
+        let refused = || anyhow!("the controller does not elect broker {id}");
+        if is_elected { Ok(()) } else { Err(HandoverError::Unknown(refused())) }
     }
 
     /// Proposes a sync-state set as master `id` of `epoch`. Returns the set with its new epoch.

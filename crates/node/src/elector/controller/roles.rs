@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{bail, ensure};
+use anyhow::{Context, bail, ensure};
 use skua_broker::{IS_SKUA_FIELD, MasterAddresses, Role};
 use skua_protocol::body::ReplicaIdentity;
 use skua_protocol::request::{ExchangeBrokerHaInfo, ExchangeBrokerHaInfoResponse, TakeOver};
@@ -346,7 +346,7 @@ impl RoleDriver {
         };
         role.wait_until(ROLE_CHANGE_STEP_TIMEOUT, || ready().is_some()).await;
         let nobody = "no member of the sync-state set has the whole log";
-        let successor = ready().ok_or(HandoverError::NothingDone(nobody.to_owned()))?;
+        let successor = ready().context(nobody).map_err(HandoverError::NothingDone)?;
         // A Skua broker learns that it lacks nothing. A Java broker does not know the request.
         let notice = self.take_over(closed.end.0 as i64);
         let _ = shared

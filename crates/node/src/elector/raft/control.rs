@@ -116,7 +116,7 @@ impl RaftAdmin {
         };
         let Some(role) = role else { return transfer.await };
         let appoint = async {
-            transfer.await.map_err(|cause| match self.status().role {
+            transfer.await.map_err(anyhow::Error::msg).map_err(|cause| match self.status().role {
                 RaftRole::Leader { .. } => HandoverError::NothingDone(cause),
                 _ => HandoverError::Unknown(cause),
             })
