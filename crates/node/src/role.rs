@@ -14,6 +14,7 @@ use skua_protocol::PhysicalOffset;
 use skua_protocol::service::BoxFuture;
 use skua_protocol::sync::lock;
 use skua_store::Store;
+use skua_store::disk::DiskResult;
 use skua_tiered::TieredStore;
 use tokio::sync::watch;
 
@@ -193,27 +194,25 @@ impl RoleChanger {
             let step = lock(&own.step);
             let registered = broker.lead(promotion.epoch, promotion.succession, runtime.now())?;
             drop(step);
-            own.mark_log_complete();
+            if own.last_run.verdict() != Verdict::Complete {
+                let _ = own.mark_log_complete();
+            }
             own.note_ready();
             Ok(registered)
         };
         self.runtime.spawn_blocking(lead).await?
     }
 
-    /// Notes that the log of this master needs no further pause. Waits for the disk.
-    fn mark_log_complete(&self) {
-        if self.last_run.verdict() != Verdict::Complete && self.store.flush_now().is_ok() {
-            self.last_run.set(Verdict::Complete);
-        }
+    /// Flushes the log, and notes that it needs no further pause. Waits for the disk.
+    pub(crate) fn mark_log_complete(&self) -> DiskResult<()> {
+        self.store.flush_now().map(|()| _ = self.last_run.set(Verdict::Complete))
     }
 
     /// Notes that this slave has everything that its elected master has confirmed.
-    pub(crate) async fn note_caught_up(&self) {
+    pub(crate) async fn note_caught_up(self: &Arc<Self>) {
         if self.last_run.verdict() != Verdict::Complete {
-            let (store, last_run) = (self.store.clone(), self.last_run.clone());
-            let noted =
-                move |_: &Runtime| store.flush_now().map(|()| last_run.set(Verdict::Complete));
-            let _ = self.runtime.spawn_blocking(noted).await;
+            let own = self.clone();
+            let _ = self.runtime.spawn_blocking(move |_| own.mark_log_complete()).await;
         }
     }
 

@@ -24,10 +24,8 @@ use skua_protocol::service::BoxFuture;
 use tokio::sync::{Mutex, watch};
 
 use crate::elector::controller::ManualElections;
-use crate::last_run::Verdict;
 use crate::parts::NodeParts;
 use crate::role::{ClosedLog, HandoverError, Promotion};
-use crate::runtime::Runtime;
 use crate::text::with_causes;
 use java_takeover::JavaTakeover;
 
@@ -264,9 +262,8 @@ impl MasterSwitch {
             slaves_come_ms: Some(SLAVE_CONNECT_TIMEOUT_MS),
         };
         // After a power cut, a master with a shorter log would make the other broker truncate its own.
-        let (store, last_run) = (self.parts.store.clone(), self.parts.role.last_run.clone());
-        let flush = move |_: &Runtime| store.flush_now().map(|()| last_run.set(Verdict::Complete));
-        self.parts.runtime.spawn_blocking(flush).await??;
+        let role = self.parts.role.clone();
+        self.parts.runtime.spawn_blocking(move |_| role.mark_log_complete()).await??;
         if let Err(cause) = self.save(kind, MASTER_ID).await {
             // The write may have failed only at its last sync.
             let _ = self.save(BrokerRole::Slave, id).await;
