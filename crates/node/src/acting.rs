@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use skua_broker::{Broker, PeerReplicas, Role};
 use skua_protocol::body::BrokerMemberGroupResponse;
 use skua_protocol::names::MASTER_ID;
-use skua_protocol::request::{BrokerHeartbeat, ExchangeBrokerHaInfo, GetBrokerMemberGroup};
+use skua_protocol::request::{BrokerHeartbeat, GetBrokerMemberGroup};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, json};
 use tokio::sync::{oneshot, watch};
@@ -196,8 +196,7 @@ impl ActingMasterClient {
 
     /// Tells the slaves where this master is. They then follow it and send their consumer offsets.
     async fn invite(&self, listed: &Members) {
-        let here = ExchangeBrokerHaInfo { master_flush_offset: Some(0), ..self.parts.invitation() };
-        let client = &self.parts.client;
+        let (here, client) = (self.parts.invitation(), &self.parts.client);
         join_all(listed.values().map(|addr| client.request(addr, &here, RPC_TIMEOUT_MS))).await;
     }
 }

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -14,7 +14,7 @@ use skua_protocol::Millis;
 use skua_raft::{LostWrites, RaftOptions};
 use skua_remoting::ServerCheck;
 use skua_store::{StoreControl, WorkerStep, check_start, check_tables};
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, mpsc, watch};
 
 use crate::acting::ActingMasterTasks;
 use crate::deletion_notices::DeletionNotices;
@@ -86,7 +86,6 @@ pub struct BrokerNode {
     /// `None` in a Raft group.
     switch: Option<Arc<MasterSwitch>>,
     _role_requests: Task,
-    ends_timed_work: Arc<AtomicBool>,
     threads: Vec<Thread>,
 }
 
@@ -165,7 +164,7 @@ impl BrokerNode {
             None => replica_set.as_ref().and_then(|set| set.check(&store, &auth)),
         };
         let checked = RpcOptions { check: leader_check.clone(), ..RpcOptions::default() };
-        let (role_requests, requests) = role_requests::channel();
+        let (role_requests, requests) = mpsc::channel(role_requests::QUEUED_REQUESTS_MAX);
         let epoch_log =
             store.is_controlled().then(|| EpochLog::open(runtime, control.clone(), &settings));
         let epoch_log = epoch_log.transpose()?;
@@ -175,6 +174,7 @@ impl BrokerNode {
             runtime: runtime.clone(),
             registrations: Arc::default(),
             timed_work: Default::default(),
+            ends_timed_work: false.into(),
             routes: RouteCache::new(runtime.clone(), client.clone(), name_servers.clone()),
             peers: copies.clone(),
             replica_call_bytes: Arc::new(tokio::sync::Semaphore::new(
@@ -264,7 +264,6 @@ impl BrokerNode {
             }
             None => None,
         };
-        let ends_timed_work = Arc::<AtomicBool>::default();
         let mut tasks = vec![
             runtime.spawn(copies.clone().note_masters(broker.clone())),
             runtime.spawn(copies.clone().scrub(
@@ -275,7 +274,7 @@ impl BrokerNode {
         ];
         let mut threads = runtime.spawn_workers(&store)?;
         for work in ScheduledTaskKind::ALL {
-            let step = timed_work(work, &role, outbound.clone(), ends_timed_work.clone());
+            let step = timed_work(work, &role, outbound.clone());
             threads.push(runtime.spawn_thread(work.thread_name(), step)?);
         }
 
@@ -343,7 +342,6 @@ impl BrokerNode {
             tasks,
             switch,
             _role_requests: runtime.spawn(serving),
-            ends_timed_work,
             threads,
         };
         Ok((node, ports))
@@ -422,7 +420,7 @@ impl BrokerNode {
         // Answer parked pulls now, because they would delay the stop.
         self.broker.shutdown(runtime.now());
         close_ports.await;
-        self.ends_timed_work.store(true, Ordering::SeqCst);
+        self.outbound.ends_timed_work.store(true, Ordering::SeqCst);
         self.outbound.timed_work.iter().for_each(|thread| thread.wake());
         drop(self.replication);
         // Save again, because some requests came meanwhile.
@@ -561,7 +559,6 @@ fn timed_work(
     work: ScheduledTaskKind,
     role: &RoleChanger,
     outbound: Arc<OutboundCalls>,
-    ends: Arc<AtomicBool>,
 ) -> WorkerStep {
     let (broker, last_run) = (role.broker.clone(), role.last_run.clone());
     let runtime = outbound.runtime.clone();
@@ -574,7 +571,7 @@ fn timed_work(
             last_run.retry();
         }
         outbound.timed_work[work as usize].register(context.waker());
-        if ends.load(Ordering::SeqCst) {
+        if outbound.ends_timed_work.load(Ordering::SeqCst) {
             return None;
         }
         let next = broker.run_due(work, runtime.now());

@@ -3,6 +3,7 @@
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use futures_util::future::select_ok;
 use futures_util::task::AtomicWaker;
@@ -12,7 +13,7 @@ use skua_ha::{ReplicaProgress, ReplicaStatus, Replicas};
 use skua_protocol::body::{Epoch, RaftStatus, RouteData};
 use skua_protocol::service::BoxFuture;
 use skua_protocol::{Command, Millis, PhysicalOffset, ResponseCode};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use crate::elector::ElectorReplication;
 use crate::elector::raft::{self, PeerNetwork};
@@ -20,7 +21,8 @@ use crate::registration::RegistrationRequests;
 use crate::repair_peers::RepairPeers;
 use crate::replica_set::ReplicaSet;
 use crate::replication::EpochLog;
-use crate::role_requests::RoleRequestSender;
+use crate::role::BROKER_STOPPING_ERROR;
+use crate::role_requests::RoleCall;
 use crate::routes::RouteCache;
 use crate::runtime::{RpcClient, Runtime};
 
@@ -37,6 +39,7 @@ pub(crate) struct OutboundCalls {
     pub registrations: Arc<RegistrationRequests>,
     /// Wakes the thread of each kind of timed work.
     pub timed_work: [AtomicWaker; ScheduledTaskKind::ALL.len()],
+    pub ends_timed_work: AtomicBool,
     pub routes: Arc<RouteCache>,
     pub peers: Arc<RepairPeers>,
     /// See [`REPLICA_CALL_BYTES_MAX`].
@@ -44,7 +47,7 @@ pub(crate) struct OutboundCalls {
     pub client: RpcClient,
     pub replicas: Arc<Replicas>,
     pub replication: Arc<dyn ElectorReplication>,
-    pub role_requests: RoleRequestSender,
+    pub role_requests: mpsc::Sender<RoleCall>,
     /// The connections to the other members of a Raft group.
     pub group: Option<Arc<PeerNetwork>>,
     /// Calls only brokers of this replica set or Raft group.
@@ -175,7 +178,11 @@ impl BrokerRuntime for OutboundCalls {
     }
 
     fn change_roles(&self, request: RoleRequest) -> BoxFuture<Result<Command, String>> {
-        self.role_requests.call(request)
+        let (sender, (reply, answer)) = (self.role_requests.clone(), oneshot::channel());
+        Box::pin(async move {
+            sender.send((request, reply)).await.map_err(|_| BROKER_STOPPING_ERROR)?;
+            answer.await.map_err(|_| BROKER_STOPPING_ERROR)?
+        })
     }
 
     fn group_status(&self) -> Option<RaftStatus> {

@@ -46,7 +46,7 @@ impl NodeParts {
         ExchangeBrokerHaInfo {
             master_ha_address: Some(self.broker.ha_address().into()),
             master_address: Some(self.broker.unregistration().broker_addr),
-            master_flush_offset: None,
+            master_flush_offset: Some(0),
         }
     }
 }

@@ -5,39 +5,21 @@ use std::sync::Arc;
 use anyhow::{Context, Error};
 use skua_broker::RoleRequest;
 use skua_protocol::Command;
-use skua_protocol::service::BoxFuture;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::elector::raft::RaftAdmin;
-use crate::role::{BROKER_STOPPING_ERROR, RoleChanger};
+use crate::role::RoleChanger;
 use crate::runtime::Runtime;
 use crate::switch::MasterSwitch;
 use crate::text::with_causes;
 
 /// Further requests wait at their connections.
-const QUEUED_REQUESTS_MAX: usize = 64;
+pub(crate) const QUEUED_REQUESTS_MAX: usize = 64;
 const IN_GROUP_ERROR: &str = "its group decides who is master";
 const NO_GROUP_ERROR: &str = "this broker is in no group that elects its master";
 
 /// A request, and the way back for its answer.
-type RoleCall = (RoleRequest, oneshot::Sender<Result<Command, String>>);
-
-pub(crate) struct RoleRequestSender(mpsc::Sender<RoleCall>);
-
-pub(crate) fn channel() -> (RoleRequestSender, mpsc::Receiver<RoleCall>) {
-    let (sender, receiver) = mpsc::channel(QUEUED_REQUESTS_MAX);
-    (RoleRequestSender(sender), receiver)
-}
-
-impl RoleRequestSender {
-    pub(crate) fn call(&self, request: RoleRequest) -> BoxFuture<Result<Command, String>> {
-        let (sender, (reply, answer)) = (self.0.clone(), oneshot::channel());
-        Box::pin(async move {
-            sender.send((request, reply)).await.map_err(|_| BROKER_STOPPING_ERROR)?;
-            answer.await.map_err(|_| BROKER_STOPPING_ERROR)?
-        })
-    }
-}
+pub(crate) type RoleCall = (RoleRequest, oneshot::Sender<Result<Command, String>>);
 
 /// Each request gets a task, because a change of roles must not stop halfway when its connection ends.
 pub(crate) async fn serve(
