@@ -6,7 +6,7 @@ use std::sync::Arc;
 use skua_config::SlaveRefill;
 use skua_protocol::PhysicalOffset;
 
-use super::link::DisconnectReason;
+use super::link::{DisconnectReason, blocking};
 use super::truncation::{self, TruncationPoint};
 use super::{EpochLog, ReplicationState};
 
@@ -49,7 +49,7 @@ async fn cut_invisible(
 ) -> Result<TruncationPoint, DisconnectReason> {
     let root = PathBuf::from(&shared.parts.settings.store.store_path_root_dir);
     let runtime = shared.parts.runtime.clone();
-    truncation::blocking(shared, move |store| {
+    blocking(shared, move |store| {
         let end = store.appended().0;
         let disk = &**runtime.disk();
         let kept = truncation::keep(disk, store, &root, at..end, runtime.now())?;

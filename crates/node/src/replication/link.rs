@@ -6,7 +6,7 @@ use std::time::Duration;
 use skua_ha::{LinkError, checksum};
 use skua_protocol::PhysicalOffset;
 use skua_remoting::DialError;
-use skua_store::ReplicateError;
+use skua_store::{ReplicateError, Store};
 
 use super::ReplicationState;
 use crate::runtime::Stream;
@@ -46,8 +46,8 @@ pub(super) async fn connect(
     shared: &ReplicationState,
     addr: &str,
 ) -> Result<(Box<dyn Stream>, SocketAddr), DisconnectReason> {
-    shared.parts.runtime.network().connect(addr, CONNECT_TIMEOUT).await.map_err(|error| match error
-    {
+    let network = shared.parts.runtime.network();
+    network.connect(addr, CONNECT_TIMEOUT).await.map_err(|error| match error {
         DialError::Lookup(why) => DisconnectReason::NoAddress(addr.to_owned(), why.to_string()),
         DialError::Connect(error) => error.into(),
         DialError::Timeout => DisconnectReason::ConnectTimeout,
@@ -60,9 +60,15 @@ pub(super) async fn tail(
     from: u64,
     end: u64,
 ) -> Result<u32, DisconnectReason> {
-    let runtime = &shared.parts.runtime;
-    let (store, len) = (shared.parts.store.clone(), (end - from) as usize);
-    let read = runtime.spawn_blocking(move |_| store.log_bytes(PhysicalOffset(from), len));
-    let bytes = read.await.map_err(std::io::Error::other)??;
-    Ok(checksum(&bytes))
+    let len = (end - from) as usize;
+    blocking(shared, move |store| Ok(checksum(&store.log_bytes(PhysicalOffset(from), len)?))).await
+}
+
+/// Runs work on the store that may wait for the disk.
+pub(super) async fn blocking<T: Send + 'static>(
+    shared: &ReplicationState,
+    work: impl FnOnce(&Store) -> Result<T, DisconnectReason> + Send + 'static,
+) -> Result<T, DisconnectReason> {
+    let store = shared.parts.store.clone();
+    shared.parts.runtime.spawn_blocking(move |_| work(&store)).await?
 }

@@ -332,24 +332,18 @@ impl Drop for SleepGuard<'_> {
 
 /// The part of the log that slaves may have. With `SYNC_FLUSH` that is only what is on the disk.
 fn span(shared: &ReplicationState) -> LogRange {
-    LogRange {
-        min: shared.parts.store.min_physical_offset().0,
-        end: shared.parts.store.copyable().0,
-    }
+    let store = &shared.parts.store;
+    LogRange { min: store.min_physical_offset().0, end: store.copyable().0 }
 }
 
 async fn log_bytes(shared: &ReplicationState, offset: u64, len: usize) -> std::io::Result<Bytes> {
-    let NodeParts { runtime, store, .. } = &*shared.parts;
-    let offset = PhysicalOffset(offset);
-    match store.log_bytes_now(offset, len) {
-        Ok(Some(bytes)) => Ok(bytes),
-        Ok(None) => {
-            let store = store.clone();
-            let read = runtime.spawn_blocking(move |_| store.log_bytes(offset, len));
-            read.await.map_err(std::io::Error::other)?.map_err(std::io::Error::other)
-        }
-        Err(error) => Err(std::io::Error::other(error)),
+    let (store, offset) = (&shared.parts.store, PhysicalOffset(offset));
+    if let Some(bytes) = store.log_bytes_now(offset, len).map_err(std::io::Error::other)? {
+        return Ok(bytes);
     }
+    let store = store.clone();
+    let read = shared.parts.runtime.spawn_blocking(move |_| store.log_bytes(offset, len));
+    read.await?.map_err(std::io::Error::other)
 }
 
 /// Counts bytes per second.

@@ -22,7 +22,7 @@ use skua_store::{Disk, Store, aside_name};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::ReplicationState;
-use super::link::{DisconnectReason, connect, tail};
+use super::link::{DisconnectReason, blocking, connect, tail};
 use crate::parts::NodeParts;
 use crate::refill;
 
@@ -148,15 +148,6 @@ fn keep_and_request(
     }
     delete_oldest(disk, root, &kept);
     Ok(kept)
-}
-
-pub(super) async fn blocking<T: Send + 'static>(
-    shared: &ReplicationState,
-    work: impl FnOnce(&Store) -> Result<T, DisconnectReason> + Send + 'static,
-) -> Result<T, DisconnectReason> {
-    let runtime = &shared.parts.runtime;
-    let store = shared.parts.store.clone();
-    runtime.spawn_blocking(move |_| work(&store)).await.map_err(io::Error::other)?
 }
 
 /// Milliseconds between the first and the last record from `at` on that another broker has stored.
