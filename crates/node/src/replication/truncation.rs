@@ -153,13 +153,16 @@ fn keep_and_request(
 /// Milliseconds between the first and the last record from `at` on that another broker has stored.
 fn copied_span_ms(store: &Store, at: u64, own: SocketAddr) -> Result<i64, DisconnectReason> {
     let (mut first, mut span) = (None, 0);
-    store.walk(PhysicalOffset(at), store.appended(), &mut |record| {
+    let is_intact = store.walk(PhysicalOffset(at), store.appended(), &mut |record| {
         if record.store_host() != own {
             let time = record.store_timestamp();
             span = time.since(*first.get_or_insert(time));
         }
     })?;
-    Ok(span)
+    // The skipped records may be of any age.
+    is_intact
+        .then_some(span)
+        .ok_or(io::Error::other(format!("the log after {at} is damaged")).into())
 }
 
 /// Some offsets at which records begin, in order: the starts of files and, in the last file, an
@@ -330,6 +333,7 @@ mod tests {
             [1, 2].map(|own| copied_span_ms(&store, 0, host(own)).ok()),
             [Some(0), Some(90_000)]
         );
+        assert!(copied_span_ms(&store, 5, host(2)).is_err(), "no record starts there");
     }
 
     #[test]
