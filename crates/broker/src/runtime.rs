@@ -56,8 +56,8 @@ pub trait BrokerRuntime: Send + Sync + 'static {
     /// the future is polled. The future ends when a registration that began after this call is
     /// done, or after a time limit.
     fn register(&self) -> BoxFuture<()>;
-    /// The topic's route at the name servers; `None` if no name server knows the topic or answers.
-    /// May be some seconds old.
+    /// The topic's route at the name servers; `None` if no name server knows the topic.
+    /// May be some seconds old, and older while no name server answers.
     fn route(&self, topic: &str) -> BoxFuture<Option<RouteData>>;
     /// [`run_due`](crate::Broker::run_due) must be called for `work` at `at`, which is earlier
     /// than it returned.

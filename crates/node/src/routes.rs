@@ -33,16 +33,15 @@ impl RouteCache {
         Arc::new(Self { runtime, client, addrs, kept: Mutex::default() })
     }
 
-    /// The topic's route; `None` if no name server knows the topic or answers.
+    /// The topic's route; `None` if no name server knows the topic. While none answers, the last one stays.
     pub(crate) async fn of(&self, topic: &str) -> Option<Arc<RouteData>> {
         let runtime = &self.runtime;
         let kept = || lock(&self.kept);
-        if let Some((at, route)) = kept().get(topic)
-            && runtime.elapsed(*at) < ROUTE_TTL
-        {
-            return route.clone();
-        }
-        let route = self.ask(topic).await.map(Arc::new);
+        let last = kept().get(topic).cloned();
+        let route = match last {
+            Some((at, route)) if runtime.elapsed(at) < ROUTE_TTL => return route,
+            last => self.ask(topic, last.and_then(|it| it.1)).await,
+        };
         let mut kept = kept();
         if kept.len() >= CACHED_ROUTES_MAX {
             kept.clear();
@@ -51,19 +50,22 @@ impl RouteCache {
         route
     }
 
-    async fn ask(&self, topic: &str) -> Option<RouteData> {
+    async fn ask(&self, topic: &str, mut last: Option<Arc<RouteData>>) -> Option<Arc<RouteData>> {
         let header = GetRouteInfoByTopic { topic: topic.into(), ..GetRouteInfoByTopic::default() };
         for addr in &self.addrs.now() {
             match self.client.call(addr, Command::request(&header), RPC_TIMEOUT_MS).await {
                 Ok(answer) if answer.code == ResponseCode::Success as i32 => {
-                    return json::from_slice(&answer.body).ok();
+                    return json::from_slice(&answer.body).ok().map(Arc::new);
                 }
-                Ok(answer) => tracing::debug!(topic, code = answer.code, "no route"),
+                Ok(answer) => {
+                    tracing::debug!(topic, code = answer.code, "no route");
+                    last = None;
+                }
                 Err(error) => {
                     skua_coverage::warn!(topic, %error, "a name server does not return a route")
                 }
             }
         }
-        None
+        last
     }
 }
