@@ -314,3 +314,81 @@ fn a_delivered_message_does_not_wait_again_when_its_slot_is_used_again() {
     world.wait(&timer, 1);
     assert!(!timer.waits_before(end, &world.fake).expect("nothing fails"));
 }
+
+/// The log still has the state from before the jump, and a start gives that state to the timer.
+#[test]
+fn a_master_that_is_killed_after_its_clock_was_set_back_keeps_its_messages() {
+    let ends = [(true, false), (true, true), (false, false), (false, true)];
+    let cases = ERRORS.into_iter().flat_map(|error| ends.map(|end| (error, end)));
+    for (error, (is_right_again, restarts)) in cases {
+        println!("{error} s back; right again: {is_right_again}; a second start: {restarts}");
+        let mut world = World::new(1);
+        let timer = world.open().expect("nothing fails");
+        for seconds in [3, 7, 25] {
+            world.send_in(seconds);
+        }
+        world.wait(&timer, 1);
+        world.now -= error * PRECISION;
+        pass(&mut world, &timer, 0);
+        let behind = if is_right_again { 0 } else { error };
+        world.now += (error - behind) * PRECISION;
+        let mut timer = world.restart_as_slave();
+        world.follow(&timer, behind, 3);
+        if restarts {
+            timer.close(&world.fake, Millis(world.now)).expect("nothing fails");
+            world.now += 10 * PRECISION;
+            timer = world.open().expect("nothing fails");
+        }
+        timer.set_delivers(true);
+        world.finish(&timer, behind);
+    }
+}
+
+#[test]
+fn a_slave_keeps_its_messages_if_a_master_with_the_right_time_follows_one_that_went_back() {
+    for error in ERRORS {
+        let mut world = World::new(1);
+        let slave = world.restart_as_slave();
+        for seconds in [3, 7, 25] {
+            world.send_in(seconds);
+        }
+        world.follow(&slave, 0, 3);
+        world.follow(&slave, -error, 3);
+        world.now += PRECISION;
+        world.follow(&slave, 0, 3);
+        slave.set_delivers(true);
+        world.finish(&slave, 0);
+    }
+}
+
+/// The other master has the right time, so the message does not roll in its wheel.
+#[test]
+fn a_former_master_keeps_a_message_that_came_while_its_clock_was_behind() {
+    for error in ERRORS {
+        let mut world = World::new(1);
+        let timer = world.open().expect("nothing fails");
+        world.now -= error * PRECISION;
+        world.send_in(error + 5);
+        pass(&mut world, &timer, 0);
+        timer.set_delivers(false);
+        world.now += error * PRECISION;
+        world.follow(&timer, 0, 1);
+        timer.set_delivers(true);
+        world.finish(&timer, 0);
+    }
+}
+
+#[test]
+fn a_rebuilt_slave_keeps_a_message_that_its_master_would_store_again_a_moment_later() {
+    let mut world = World::new(1);
+    let slave = world.restart_as_slave();
+    world.send_in(25);
+    world.now += 2 * PRECISION;
+    world.follow(&slave, 0, 1);
+    lock(&slave.work).is_damaged = true;
+    world.follow(&slave, 0, 1);
+    world.now += (WINDOW - 1) * PRECISION;
+    world.follow(&slave, 0, 1);
+    slave.set_delivers(true);
+    world.finish(&slave, 0);
+}
