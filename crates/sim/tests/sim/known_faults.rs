@@ -126,20 +126,6 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         },
     },
     KnownFault {
-        name: "timers are lost if the broker is killed just after its clock was set far back",
-        seed: Some(8270),
-        anomalies: &[LostMessage, SkippedMessage],
-        matches: |it| {
-            let is_rewind = |event: &&Event| matches!(&event.what, EventKind::Logged { text, .. } if text.contains("the timer goes back to an earlier time"));
-            let is_killed = |rewind: &Event| {
-                let mut soon =
-                    it.events.iter().filter(|it| (0..1000).contains(&(it.at - rewind.at)));
-                soon.any(|it| matches!(it.what, EventKind::WentDown { .. }))
-            };
-            it.says("(Timer(") && it.events.iter().filter(is_rewind).any(is_killed)
-        },
-    },
-    KnownFault {
         name: "a damaged queue stays short if its saved bounds are damaged too",
         seed: Some(9696),
         anomalies: &[NoRecovery],

@@ -190,7 +190,7 @@ impl Store {
     /// Takes over the state of the master's timer, so that this broker does not deliver the same
     /// messages again if it becomes master.
     pub fn follow_timer(&self, master: TimerCheckpoint, now: Millis) -> DiskResult<()> {
-        self.timer.as_ref().map_or(Ok(()), |timer| timer.follow(master, now))
+        self.timer.as_ref().map_or(Ok(()), |timer| timer.follow(master, self, now))
     }
 
     /// Takes over the counts of the master's timer.

@@ -349,7 +349,7 @@ impl Timer {
     ) -> DiskResult<()> {
         let is_burst = || most_urgent(&work.slots).is_some_and(|at| work.slots[at].class > 0);
         let mut shared = lock(&self.shared);
-        if !shared.delivers || work.is_damaged || !(work.slots.is_empty() || is_burst()) {
+        if !shared.delivers || !work.is_complete() || !(work.slots.is_empty() || is_burst()) {
             return Ok(());
         }
         let from = work.slots.back().map_or(shared.read, |slot| slot.tick + 1);

@@ -164,8 +164,6 @@ const CHECKPOINT_LEN: usize = 56;
 const SKUA_SECTION_POSITION: usize = 64;
 /// Position of Skua's number of undelivered slots, with a checksum that includes the checkpoint.
 const SLOT_COUNT_POSITION: u64 = 128;
-/// Position of Skua's mark that timer log and wheel must be rebuilt.
-const DAMAGED_FLAG_POSITION: u64 = 136;
 /// Position of Skua's physical offset before which units do not count, with a checksum.
 const RELOCATED_OFFSET_POSITION: u64 = 144;
 
@@ -186,16 +184,27 @@ pub(super) fn read_relocated(file: &dyn DiskFile) -> DiskResult<u64> {
     Ok(if is_whole { int8(&bytes, 0) as u64 } else { 0 })
 }
 
-/// Sets or removes the mark in the checkpoint's file, and makes that durable.
-pub(super) fn mark_damaged(file: &dyn DiskFile, is_damaged: bool) -> DiskResult<()> {
-    file.write_at(&[u8::from(is_damaged)], DAMAGED_FLAG_POSITION)?;
-    file.sync()
+/// Skua's marks that timer log and wheel must be rebuilt. The value is the position of the mark's byte
+/// in the checkpoint's file.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum RebuildMark {
+    Damaged = 136,
+    /// The rebuild can wait until the broker delivers (`rolls.rs`).
+    LacksRolls = 137,
 }
 
-pub(super) fn is_marked_damaged(file: &dyn DiskFile) -> DiskResult<bool> {
-    let mut mark = [0];
-    file.read_at(&mut mark, DAMAGED_FLAG_POSITION)?;
-    Ok(mark == [1])
+impl RebuildMark {
+    /// Sets or removes the mark, and makes that durable.
+    pub(super) fn set(self, file: &dyn DiskFile, is_set: bool) -> DiskResult<()> {
+        file.write_at(&[u8::from(is_set)], self as u64)?;
+        file.sync()
+    }
+
+    pub(super) fn is_set(self, file: &dyn DiskFile) -> DiskResult<bool> {
+        let mut mark = [0];
+        file.read_at(&mut mark, self as u64)?;
+        Ok(mark == [1])
+    }
 }
 
 impl TimerCheckpoint {

@@ -19,6 +19,7 @@
 //! again from the timer topic's queue
 //! (`recover.rs`). Damaged files are rebuilt from that queue, in one long step (`rebuild.rs`).
 //! If the clock was set back, the wheel is turned back too (`rewind.rs`).
+//! A slave checks that its master has stored a message again, before it drops the unit (`rolls.rs`).
 //! Waiting messages are stored again before their file of the commit log is deleted (`relocate.rs`).
 //!
 //! [`Timer::step`] gets the time as an argument and does a limited amount of work. The timer has no
@@ -36,6 +37,7 @@ mod rebuild;
 mod recover;
 mod relocate;
 mod rewind;
+mod rolls;
 #[cfg(test)]
 mod tests;
 mod waiting;
@@ -158,6 +160,8 @@ struct TimerWorkerState {
     is_blocked: bool,
     /// Units or slots are lost. The timer does not advance until they are rebuilt.
     is_damaged: bool,
+    /// Slots were passed whose messages may still wait. A master does not advance until a rebuild.
+    lacks_rolls: bool,
     /// Messages delivered without the wheel that are not confirmed yet.
     late: Option<OverdueMessages>,
     /// Offset after the last message that was stored again under the timer topic.
@@ -180,6 +184,13 @@ struct TimerWorkerState {
     entries: Vec<ConsumeQueueEntry>,
     record: Vec<u8>,
     properties: Vec<u8>,
+}
+
+impl TimerWorkerState {
+    /// Returns true if the wheel has all messages that wait.
+    fn is_complete(&self) -> bool {
+        !self.is_damaged && !self.lacks_rolls
+    }
 }
 
 #[derive(Debug)]
@@ -239,6 +250,7 @@ impl Timer {
         if work.is_damaged && work.slots.is_empty() {
             block_in_place(|| self.rebuild(work, messages, now))?;
         }
+        self.restore_rolls(work, messages, now)?;
         // Later times are from before the clock was set back.
         work.retry_at = work.retry_at.filter(|at| *at > now && *at <= now.plus(RETRY_DELAY_MS));
         if let Some(at) = work.retry_at {
@@ -305,7 +317,7 @@ impl Timer {
     ) -> DiskResult<()> {
         let (_, max) = messages.queue()?;
         if shared.delivers
-            && !work.is_damaged
+            && work.is_complete()
             && work.slots.is_empty()
             && shared.queue_offset >= max
             && messages.dispatched() >= work.rolled_until
@@ -454,7 +466,12 @@ impl Timer {
 
     /// Takes over the master's state. That state says nothing about the messages from its queue
     /// offset on, even if they are due before its time, because the master's clock may have been ahead.
-    pub(crate) fn follow(&self, master: TimerCheckpoint, now: Millis) -> DiskResult<()> {
+    pub(crate) fn follow(
+        &self,
+        master: TimerCheckpoint,
+        messages: &dyn TimerMessageStore,
+        now: Millis,
+    ) -> DiskResult<()> {
         let mut work = lock(&self.work);
         {
             let mut shared = lock(&self.shared);
@@ -469,6 +486,9 @@ impl Timer {
             } else if (1..shared.read).contains(&read) {
                 work.rewind_to = Some(master);
             } else {
+                drop(shared);
+                self.check_rolls(&mut work, messages, read)?;
+                let mut shared = lock(&self.shared);
                 while let Some(tick) = shared.wheel.next_unread(shared.read)
                     && tick < read
                 {

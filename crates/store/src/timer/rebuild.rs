@@ -5,6 +5,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
+use std::ops::Range;
 
 use skua_protocol::Millis;
 use skua_protocol::properties::{
@@ -14,12 +15,12 @@ use skua_protocol::record::{Record, java_hash};
 use skua_protocol::sync::lock;
 
 use super::flush::TimerFlusher;
-use super::layout::{MAGIC_DEFAULT, MAGIC_DELETE, MAGIC_ROLL, TimerUnit, mark_damaged};
+use super::layout::{MAGIC_DEFAULT, MAGIC_DELETE, MAGIC_ROLL, RebuildMark, TimerUnit};
 use super::{TIMER_TOPIC, Timer, TimerMessageStore, TimerWorkerState};
 use crate::disk::DiskResult;
 
 /// Queue entries read at a time.
-const ENTRIES_PER_READ: u64 = if cfg!(test) { 3 } else { 1024 };
+pub(super) const ENTRIES_PER_READ: u64 = if cfg!(test) { 3 } else { 1024 };
 
 /// The messages of the timer topic that are not delivered.
 pub(super) struct UndeliveredMessages {
@@ -30,17 +31,24 @@ pub(super) struct UndeliveredMessages {
 }
 
 /// A message of the timer topic whose slot is not delivered.
-struct UndeliveredMessage<'a> {
+pub(super) struct UndeliveredMessage<'a> {
     record: Record<'a>,
     offset: u64,
-    out: i64,
+    pub out: i64,
     /// How often the message was stored again before this record.
-    rolls: i64,
+    pub rolls: i64,
 }
 
-impl UndeliveredMessage<'_> {
+impl<'a> UndeliveredMessage<'a> {
+    /// `None` if the record has no delivery time.
+    pub(super) fn new(record: Record<'a>, offset: u64) -> Option<Self> {
+        let numbers = record.properties().get_each([TIMER_OUT_MS, TIMER_ROLL_TIMES]);
+        let [out, rolls] = numbers.map(|number| number?.parse::<i64>().ok());
+        Some(Self { record, offset, out: out?, rolls: rolls.unwrap_or(0) })
+    }
+
     /// Returns a hash of the parts that stay the same when the message is stored again.
-    fn identity(&self, hasher: &RandomState) -> u64 {
+    pub(super) fn identity(&self, hasher: &RandomState) -> u64 {
         let names = [UNIQ_KEY, REAL_TOPIC, REAL_QID, TIMER_DEL_UNIQKEY];
         let (given, born) = (self.record.properties(), self.record.born_timestamp().0);
         hasher.hash_one((given.get_each(names), self.out, born, self.record.body()))
@@ -78,7 +86,7 @@ impl Timer {
         read: i64,
         now: Millis,
     ) -> DiskResult<()> {
-        mark_damaged(&*flusher.checkpoint_file, true)?;
+        RebuildMark::Damaged.set(&*flusher.checkpoint_file, true)?;
         work.is_damaged = true;
         (work.late, work.barrier) = (None, None);
         work.slots.clear();
@@ -90,14 +98,14 @@ impl Timer {
 
         let hasher = RandomState::new();
         let mut replaced: HashMap<(u64, i64), u64> = HashMap::new();
-        self.each_undelivered(messages, waiting, messages.queue()?.1, &mut |message| {
+        self.each_undelivered(messages, waiting, 0..messages.queue()?.1, &mut |message| {
             if message.rolls > 0 {
                 *replaced.entry((message.identity(&hasher), message.rolls - 1)).or_default() += 1;
             }
             Ok(())
         })?;
         let until = lock(&self.shared).queue_offset;
-        self.each_undelivered(messages, waiting, until, &mut |message| {
+        self.each_undelivered(messages, waiting, 0..until, &mut |message| {
             match replaced.get_mut(&(message.identity(&hasher), message.rolls)) {
                 // This arm is first, because a later roll replaces the copy and not its original.
                 _ if message.offset < work.relocated_until => {}
@@ -108,27 +116,31 @@ impl Timer {
         })?;
 
         self.flush(work, flusher, messages, now)?;
-        mark_damaged(&*flusher.checkpoint_file, false)?;
+        if work.lacks_rolls {
+            RebuildMark::LacksRolls.set(&*flusher.checkpoint_file, false)?;
+            work.lacks_rolls = false;
+        }
+        RebuildMark::Damaged.set(&*flusher.checkpoint_file, false)?;
         work.is_damaged = false;
         let waiting = lock(&self.shared).wheel.waiting();
         skua_coverage::warn!(waiting, "the timer's files were rebuilt");
         Ok(())
     }
 
-    /// Passes the `waiting` messages before queue offset `until` to `show`, the oldest first.
-    fn each_undelivered(
+    /// Passes the `waiting` messages at these queue offsets to `show`, the oldest first.
+    pub(super) fn each_undelivered(
         &self,
         messages: &dyn TimerMessageStore,
         waiting: &UndeliveredMessages,
-        until: u64,
+        offsets: Range<u64>,
         show: &mut dyn FnMut(&UndeliveredMessage<'_>) -> DiskResult<()>,
     ) -> DiskResult<()> {
-        let (mut next, mut entries, mut bytes) = (0, Vec::new(), Vec::new());
+        let (mut next, mut entries, mut bytes) = (offsets.start, Vec::new(), Vec::new());
         loop {
             // Old messages may expire meanwhile.
             let (min, max) = messages.queue()?;
             next = min.max(next);
-            let count = until.min(max).saturating_sub(next).min(ENTRIES_PER_READ);
+            let count = offsets.end.min(max).saturating_sub(next).min(ENTRIES_PER_READ);
             if count == 0 {
                 return Ok(());
             }
@@ -146,12 +158,11 @@ impl Timer {
                     );
                     continue;
                 };
-                let numbers = record.properties().get_each([TIMER_OUT_MS, TIMER_ROLL_TIMES]);
-                let [out, rolls] = numbers.map(|number| number?.parse::<i64>().ok());
-                if let Some(out) = out
-                    && (self.options.tick(out) >= waiting.from || waiting.others.contains(&offset))
+                if let Some(message) = UndeliveredMessage::new(record, offset)
+                    && (self.options.tick(message.out) >= waiting.from
+                        || waiting.others.contains(&offset))
                 {
-                    show(&UndeliveredMessage { record, offset, out, rolls: rolls.unwrap_or(0) })?;
+                    show(&message)?;
                 }
             }
         }

@@ -14,8 +14,7 @@ use skua_protocol::record::Record;
 
 use super::flush::TimerFlusher;
 use super::layout::{
-    NO_PREVIOUS_UNIT, TimerCheckpoint, TimerUnit, WheelSlot, is_marked_damaged, mark_damaged,
-    read_relocated,
+    NO_PREVIOUS_UNIT, RebuildMark, TimerCheckpoint, TimerUnit, WheelSlot, read_relocated,
 };
 use super::log::TimerLog;
 use super::metrics::TimerTopicMetrics;
@@ -108,11 +107,12 @@ impl Timer {
             || (had_units && (is_new || !is_known))
             || !snapshots.is_empty()
             || last >= log.end() as i64;
-        let is_damaged = is_marked_damaged(&*checkpoint_file)?
+        let lacks_rolls = RebuildMark::LacksRolls.is_set(&*checkpoint_file)?;
+        let is_damaged = RebuildMark::Damaged.is_set(&*checkpoint_file)?
             || (!is_cut && flushed > log.end())
             || (is_lost && log.walk(log.start(), &mut |_, _| Ok(true))? < log.end());
         if is_damaged {
-            mark_damaged(&*checkpoint_file, true)?;
+            RebuildMark::Damaged.set(&*checkpoint_file, true)?;
         }
         let mut add_from = from;
         if is_lost {
@@ -159,7 +159,8 @@ impl Timer {
 
         let queue_offset = queue_offset.clamp(min, max.max(min));
         // Messages on their way to a past slot must still find it open.
-        let is_behind = is_damaged || wheel.next_unread(read).is_some() || queue_offset < max;
+        let is_behind =
+            is_damaged || lacks_rolls || wheel.next_unread(read).is_some() || queue_offset < max;
         // On a slave, the master decides which slots are delivered.
         let read =
             if is_behind || !options.delivers { read } else { read.max(options.tick(now.0)) };
@@ -180,6 +181,7 @@ impl Timer {
             barrier: None,
             is_blocked: false,
             is_damaged,
+            lacks_rolls,
             late: None,
             rolled_until: 0,
             // The commit log may have lost the copies.

@@ -193,7 +193,7 @@ impl Timer {
         let next = shared.wheel.next_unread(shared.read);
         Ok(shared.delivers
             && !shared.is_paused
-            && !work.is_damaged
+            && work.is_complete()
             && work.slots.is_empty()
             && is_dispatched
             && shared.queue_offset >= max

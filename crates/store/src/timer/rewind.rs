@@ -85,10 +85,9 @@ impl Timer {
         let too_far = read.max(to + self.options.window() * 3 / 2);
         let next = shared.wheel.next_unread(too_far);
         let has_far = next.is_some_and(|tick| tick - read < shared.wheel.turn());
-        // A slave that followed a wrong clock may have skipped the slot in which a long timer rolls.
-        // This needs an error of more than half a roll window, because no timer rolls earlier.
-        let may_lack_rolls = read - to > self.options.window() / 2;
-        if !has_far && !may_lack_rolls && !has_passed_units {
+        // A start can rebuild the wheel from the timer log, so the delivered units must fit too.
+        let is_beyond_turn = read - to >= shared.wheel.turn();
+        if !has_far && !is_beyond_turn && !work.lacks_rolls && !has_passed_units {
             shared.wheel.reuse(to..read)?;
             (shared.read, work.barrier) = (to, None);
             drop(shared);

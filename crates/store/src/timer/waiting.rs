@@ -4,8 +4,8 @@ use skua_protocol::record::Record;
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset};
 
-use super::Timer;
-use super::layout::NO_PREVIOUS_UNIT;
+use super::layout::{NO_PREVIOUS_UNIT, TimerUnit};
+use super::{Timer, TimerWorkerState};
 use crate::disk::DiskResult;
 
 /// The next step for a waiting message whose time has come.
@@ -41,25 +41,39 @@ impl Timer {
         let Some(tick) = next.filter(|tick| *tick < self.options.tick(now.0)) else {
             return Ok(None);
         };
-        let mut position = shared.wheel.get(tick)?.last;
-        let is_lost = position < 0 && tick - shared.read < shared.wheel.turn();
         drop(shared);
         let mut records = Vec::new();
-        while position != NO_PREVIOUS_UNIT
-            && let Some(unit) = work.log.unit(position)?
-            && self.options.tick(unit.time()) == tick
-        {
-            if unit.physical_offset >= work.relocated_until {
-                records.push(PhysicalOffset(unit.physical_offset));
-            }
-            position = unit.before;
-        }
-        if position >= work.log.start() as i64 || is_lost {
+        let mut add = |unit: TimerUnit| records.push(PhysicalOffset(unit.physical_offset));
+        if !self.each_unit(&mut work, tick, &mut add)? {
             work.is_damaged = true;
             self.wanted.wake();
             return Ok(None);
         }
         records.reverse();
         Ok(Some((tick, records)))
+    }
+
+    /// Passes the units that count in a slot that is not delivered to `show`, the newest first. Returns
+    /// false if the slot has lost units.
+    pub(super) fn each_unit(
+        &self,
+        work: &mut TimerWorkerState,
+        tick: i64,
+        show: &mut dyn FnMut(TimerUnit),
+    ) -> DiskResult<bool> {
+        let shared = lock(&self.shared);
+        let mut position = shared.wheel.get(tick)?.last;
+        let is_lost = position < 0 && tick - shared.read < shared.wheel.turn();
+        drop(shared);
+        while position != NO_PREVIOUS_UNIT
+            && let Some(unit) = work.log.unit(position)?
+            && self.options.tick(unit.time()) == tick
+        {
+            if unit.physical_offset >= work.relocated_until {
+                show(unit);
+            }
+            position = unit.before;
+        }
+        Ok(position < work.log.start() as i64 && !is_lost)
     }
 }

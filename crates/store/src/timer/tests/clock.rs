@@ -101,7 +101,9 @@ fn a_slave_that_has_copied_a_wrong_time_keeps_new_messages() {
         let open = |world: &World| world.open_slave(&disk, Millis(NOW));
         let follow = |world: &World, slave: &Timer| {
             let checkpoint = master.checkpoint(&world.fake, Millis(world.now));
-            slave.follow(checkpoint.expect("nothing fails"), Millis(NOW)).expect("nothing fails");
+            slave
+                .follow(checkpoint.expect("nothing fails"), &world.fake, Millis(NOW))
+                .expect("nothing fails");
         };
         let work = |world: &World, slave: &Timer| {
             while slave.flush_and_step(&world.fake, Millis(NOW)).expect("nothing fails")
@@ -162,7 +164,7 @@ fn an_old_state_with_a_wrong_time_takes_no_message_from_a_former_master() {
             timer = world.open().expect("nothing fails");
         }
         timer.set_delivers(false);
-        timer.follow(old, now).expect("nothing fails");
+        timer.follow(old, &world.fake, now).expect("nothing fails");
         if then == Then::IsKilledTwice {
             timer.close(&world.fake, now).expect("nothing fails");
             timer = world.open().expect("nothing fails");
@@ -191,7 +193,7 @@ impl World {
     fn follow(&self, slave: &Timer, seconds_ahead: i64, master_queue_offset: i64) {
         let (last_read_time, now) = (self.now + seconds_ahead * PRECISION, Millis(self.now));
         let state = TimerCheckpoint { last_read_time, master_queue_offset, ..<_>::default() };
-        slave.follow(state, now).expect("nothing fails");
+        slave.follow(state, &self.fake, now).expect("nothing fails");
         while slave.step(&self.fake, now).expect("nothing fails") == NextWakeup::Again {}
     }
 }
@@ -391,4 +393,23 @@ fn a_rebuilt_slave_keeps_a_message_that_its_master_would_store_again_a_moment_la
     world.follow(&slave, 0, 1);
     slave.set_delivers(true);
     world.finish(&slave, 0);
+}
+
+#[test]
+fn a_slave_needs_no_rebuild_if_its_master_has_stored_the_messages_again() {
+    let mut world = World::new(1);
+    let master = world.open().expect("nothing fails");
+    let disk: Arc<dyn Disk> = Arc::new(SimDisk::new(2));
+    let slave = world.open_slave(&disk, Millis(NOW));
+    // The slave is a second late at first, so these messages roll one slot later there.
+    for seconds in 14..40 {
+        world.send_in(seconds);
+    }
+    world.wait(&master, 0);
+    for _ in 0..45 {
+        world.wait(&master, 1);
+        let state = master.checkpoint(&world.fake, Millis(world.now)).expect("nothing fails");
+        world.follow(&slave, 0, state.queue_offset);
+    }
+    assert!(!lock(&slave.work).lacks_rolls);
 }
