@@ -244,11 +244,7 @@ impl CommitLog {
                 break;
             }
             cut += dirty_bytes(&*self.file(last)?, 0)?;
-            self.handles.forget(FileKey { owner: LOG_OWNER_ID, base: last });
-            self.disk.remove(&self.path(last))?;
-            self.disk.sync_dir(self.folders.of(last))?;
-            self.folders.forget(last);
-            write_lock(&self.files).pop();
+            self.remove_last(last)?;
         }
         if let Some(base) = self.file_of(end) {
             let file = self.file(base)?;
@@ -385,6 +381,16 @@ impl CommitLog {
         self.handles.insert(FileKey { owner: LOG_OWNER_ID, base }, file);
         write_lock(&self.files).push(base);
         self.save_extent()
+    }
+
+    /// Deletes the last file, which begins at `base`, durably.
+    fn remove_last(&self, base: u64) -> DiskResult<()> {
+        self.handles.forget(FileKey { owner: LOG_OWNER_ID, base });
+        self.disk.remove(&self.path(base))?;
+        self.disk.sync_dir(self.folders.of(base))?;
+        self.folders.forget(base);
+        write_lock(&self.files).pop();
+        Ok(())
     }
 
     /// Stops all writes. Only the first cause is kept.

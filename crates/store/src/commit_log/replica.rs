@@ -1,16 +1,14 @@
 //! The log as a copy of another broker's log: bytes are stored unchanged.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use skua_protocol::Millis;
-use skua_protocol::sync::{lock, write_lock};
+use skua_protocol::sync::lock;
 
-use super::{CommitLog, LOG_OWNER_ID};
+use super::CommitLog;
 use crate::disk::{BlockingMode, DiskResult};
 use crate::error::{ReadError, ReplicateError};
-use crate::handles::FileKey;
 
 impl CommitLog {
     /// Appends `bytes` at `at`, which must be the end of the log. They must fit into one file.
@@ -57,32 +55,11 @@ impl CommitLog {
     /// not empty.
     pub(crate) fn begin_at(&self, at: u64) -> DiskResult<bool> {
         let mut tail = lock(&self.tail);
-        // Nobody may create a file or a window in the meantime.
-        let _making = lock(&self.making);
-        let mut prepared = lock(&self.prepared);
-        if tail.end != self.min() {
-            return Ok(false);
+        let is_empty = tail.end == self.min();
+        if is_empty && tail.end != at {
+            self.delete_all(&mut tail, at)?;
         }
-        if tail.end == at {
-            return Ok(true);
-        }
-        self.save_empty_extent()?;
-        // An empty log has at most one file, which was prepared for the first records.
-        for base in self.files() {
-            self.handles.forget(FileKey { owner: LOG_OWNER_ID, base });
-            self.disk.remove(&self.path(base))?;
-            self.disk.sync_dir(self.folders.of(base))?;
-            self.folders.forget(base);
-        }
-        write_lock(&self.files).clear();
-        prepared.take();
-        tail.windows.clear();
-        self.hot.store(Arc::default());
-        self.blocks.clear();
-        tail.end = at;
-        tail.wake_at = u64::MAX;
-        self.appended.store(at, Ordering::SeqCst);
-        Ok(true)
+        Ok(is_empty)
     }
 
     /// Returns the bytes `from..from + len`, without a copy if one window contains them.

@@ -3,12 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use skua_protocol::sync::{lock, write_lock};
+use skua_protocol::sync::lock;
 
-use super::{CommitLog, LOG_OWNER_ID};
+use super::{AppendState, CommitLog};
 use crate::disk::{DiskResult, FileAllocation};
 use crate::error::ReplicateError;
-use crate::handles::FileKey;
 use crate::watermark::Epoch;
 
 impl CommitLog {
@@ -41,6 +40,13 @@ impl CommitLog {
         let _rewriting = lock(&self.rewriting);
         self.forget_checksums(0..u64::MAX)?;
         let mut tail = self.written_tail()?;
+        self.delete_all(&mut tail, at)
+    }
+
+    /// Like [`restart_log`](Self::restart_log), for a log without checksums. The caller holds the
+    /// append lock.
+    pub(super) fn delete_all(&self, tail: &mut AppendState, at: u64) -> DiskResult<()> {
+        // Nobody may create a file or a window in the meantime.
         let _making = lock(&self.making);
         let mut prepared = lock(&self.prepared);
         prepared.take();
@@ -48,11 +54,7 @@ impl CommitLog {
         self.hot.store(Arc::default());
         self.save_empty_extent()?;
         for base in self.files().into_iter().rev() {
-            self.handles.forget(FileKey { owner: LOG_OWNER_ID, base });
-            self.disk.remove(&self.path(base))?;
-            self.disk.sync_dir(self.folders.of(base))?;
-            self.folders.forget(base);
-            write_lock(&self.files).pop();
+            self.remove_last(base)?;
         }
         tail.end = at;
         tail.wake_at = u64::MAX;
@@ -103,11 +105,7 @@ impl CommitLog {
         while let [.., last] = self.files()[..]
             && last > to
         {
-            self.handles.forget(FileKey { owner: LOG_OWNER_ID, base: last });
-            self.disk.remove(&self.path(last))?;
-            self.disk.sync_dir(self.folders.of(last))?;
-            self.folders.forget(last);
-            write_lock(&self.files).pop();
+            self.remove_last(last)?;
         }
         if let Some(base) = self.file_of(to) {
             let file = self.file(base)?;
