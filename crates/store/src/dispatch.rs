@@ -51,14 +51,6 @@ pub(crate) enum DispatchStopReason {
     NeedsDisk,
 }
 
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum DispatchError {
-    #[error("queue: {0}")]
-    Queue(DiskError),
-    #[error("log: {0}")]
-    Log(#[from] ReadError),
-}
-
 /// The position of dispatch in the log, and its buffers.
 pub(crate) struct Dispatcher {
     pub position: u64,
@@ -147,7 +139,7 @@ impl Dispatcher {
         trust: ValidationLevel,
         wait: BlockingMode,
         arrived: &dyn Fn(&[MessageArrival<'_>]),
-    ) -> Result<(usize, DispatchStopReason), DispatchError> {
+    ) -> Result<(usize, DispatchStopReason), ReadError> {
         let (mut position, mut timestamp) = (self.position, self.timestamp);
         let mut stop = DispatchStopReason::Done;
         let mut count = 0;
@@ -201,7 +193,7 @@ impl Dispatcher {
         if wait == BlockingMode::Never && rows(&self.batch, &self.recent).any(needs_disk) {
             return Ok((0, DispatchStopReason::NeedsDisk));
         }
-        self.deliver(queues, arrived).map_err(DispatchError::Queue)?;
+        self.deliver(queues, arrived)?;
         (self.position, self.timestamp) = (position, timestamp);
         if let Some(keys) = &mut self.keys {
             keys.end(position);

@@ -1,7 +1,7 @@
 //! Errors of the store.
 
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use skua_protocol::PhysicalOffset;
@@ -190,4 +190,14 @@ pub enum ReadError {
     NoRecord { offset: PhysicalOffset, cause: RecordError },
     #[error("the record at {offset} has {found} bytes instead of {size}")]
     OtherSize { offset: PhysicalOffset, size: usize, found: usize },
+}
+
+impl ReadError {
+    /// Returns the error of the disk. Any other error becomes one of the action `call` on `path`.
+    pub(crate) fn into_disk(self, call: &'static str, path: &Path) -> DiskError {
+        match self {
+            Self::Disk(cause) => cause,
+            other => DiskError::new(call, path, std::io::Error::other(other)),
+        }
+    }
 }

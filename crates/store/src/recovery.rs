@@ -22,7 +22,7 @@ use crate::commit_log::{CommitLog, END_OF_FILE_LEN, RepairResult};
 use crate::consume_queue::ConsumeQueues;
 use crate::damage::{self, DamageVerdict, InvalidOffset};
 use crate::disk::{BlockingMode, Disk, DiskError};
-use crate::dispatch::{DispatchError, DispatchStopReason, Dispatcher};
+use crate::dispatch::{DispatchStopReason, Dispatcher};
 use crate::error::{LogCorruption, OpenError, ReadError};
 use crate::options::CorruptionPolicy;
 use crate::record_check::{CrcChecks, ValidationLevel};
@@ -237,7 +237,8 @@ impl Recovery<'_> {
                 BlockingMode::ForDisk,
                 &|_| {},
             );
-            let (count, stop) = round.map_err(disk_error)?;
+            let (count, stop) =
+                round.map_err(|cause| cause.into_disk("read", "commitlog".as_ref()))?;
             scan.records += count as u64;
             match stop {
                 DispatchStopReason::NoRecord(why) => {
@@ -418,14 +419,4 @@ fn first_timestamp(log: &CommitLog, base: u64, check_crc: bool) -> Result<Option
     let Ok(PeekedRecord::Message { .. }) = next(&bytes) else { return Ok(None) };
     let record = Record::parse_with(&bytes, check_crc);
     Ok(record.ok().and_then(|record| u64::try_from(record.store_timestamp().0).ok()))
-}
-
-fn disk_error(error: DispatchError) -> OpenError {
-    match error {
-        DispatchError::Queue(cause) | DispatchError::Log(ReadError::Disk(cause)) => cause.into(),
-        DispatchError::Log(other) => {
-            let cause = std::io::Error::other(other);
-            DiskError::new("read", std::path::Path::new("commitlog"), cause).into()
-        }
-    }
 }

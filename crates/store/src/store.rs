@@ -56,6 +56,8 @@ use unchecked::UncheckedRecord;
 
 /// Longest sleep of a thread that waits to be woken.
 const IDLE_SLEEP_MAX: Duration = Duration::from_secs(3600);
+/// Pause of a thread when the disk is full.
+const DISK_FULL_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Milliseconds between two rounds of the files thread if nobody wakes it.
 const FILE_MAINTENANCE_INTERVAL_MS: u64 = 1000;
 
@@ -337,7 +339,7 @@ impl Store {
         for topic in self.queues.topics("")? {
             self.queues.empty_chosen(&topic, end, |id| prepared.was_empty(&topic, id))?;
         }
-        self.flush_all()
+        self.flush()
     }
 
     /// Gives their ends to the queues of which the log has no message any more.
@@ -355,7 +357,7 @@ impl Store {
                 }
             }
         }
-        self.flush_all()
+        self.flush()
     }
 
     /// Returns what recovery found at the start.
@@ -675,7 +677,7 @@ impl Store {
     /// Writes a checkpoint if the next start would dispatch records of a deleted topic again. So
     /// deleting many topics needs one checkpoint, and deleting an idle topic needs none.
     fn checkpoint_deletions(&self) -> DiskResult<()> {
-        if self.queues.deleted_until() > self.checkpointed() { self.flush_all() } else { Ok(()) }
+        if self.queues.deleted_until() > self.checkpointed() { self.flush() } else { Ok(()) }
     }
 
     /// Empties the topic's queues, because the topic was deleted at another broker when the log
@@ -776,7 +778,7 @@ impl Store {
                 .dispatch_all()
                 .and_then(|()| self.finish_index())
                 .and_then(|()| self.close_timer())
-                .and_then(|()| self.flush_all()),
+                .and_then(|()| self.flush()),
         };
         self.end.mark.end(FlushError::Closed);
         let _scrub = lock(&self.scrub);

@@ -7,7 +7,7 @@ use skua_protocol::Millis;
 use skua_protocol::sync::lock;
 
 use super::CommitLog;
-use crate::disk::{BlockingMode, DiskResult};
+use crate::disk::{BlockingMode, DiskError, DiskResult};
 use crate::error::{ReadError, ReplicateError};
 
 impl CommitLog {
@@ -33,13 +33,7 @@ impl CommitLog {
                 return Err(ReplicateError::NotTheEnd { at, end: tail.end });
             }
             let to = at + bytes.len() as u64;
-            self.cover(tail, at, to).map_err(|cause| {
-                if cause.is_temporary() {
-                    ReplicateError::NoSpace(cause)
-                } else {
-                    self.fail(cause).into()
-                }
-            })?;
+            self.cover(tail, at, to).map_err(|cause| self.no_room_for_copy(cause))?;
             if let Some(newest) = newest {
                 self.last_timestamp.fetch_max(newest.0.max(0) as u64, Ordering::Relaxed);
             }
@@ -49,6 +43,11 @@ impl CommitLog {
             self.files_wanted.wake_if_asleep();
         }
         Ok(())
+    }
+
+    /// A full disk is temporary. Any other disk error stops all writes.
+    pub(crate) fn no_room_for_copy(&self, cause: DiskError) -> ReplicateError {
+        if cause.is_temporary() { ReplicateError::NoSpace(cause) } else { self.fail(cause).into() }
     }
 
     /// Moves the start of an empty log to `at`, the start of a file. Returns false if the log is

@@ -66,13 +66,7 @@ impl CommitLog {
     /// Creates the first file of a log that begins at `at`. Its name tells the next start where the
     /// log begins; otherwise the start would report the missing records as damage.
     pub(crate) fn make_first(&self, at: u64) -> Result<(), ReplicateError> {
-        self.add_file(at).map_err(|cause| {
-            if cause.is_temporary() {
-                ReplicateError::NoSpace(cause)
-            } else {
-                self.fail(cause).into()
-            }
-        })
+        self.add_file(at).map_err(|cause| self.no_room_for_copy(cause))
     }
 
     /// Removes everything from `to` on. No reader may hold or have seen these bytes.

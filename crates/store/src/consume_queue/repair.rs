@@ -17,7 +17,7 @@ use super::entry::tags_code;
 use super::entry::{ENTRY_LEN, RawQueueEntry};
 use super::queue::ConsumeQueue;
 use super::{ConsumeQueueEntry, ConsumeQueues, gets_queue_entry};
-use crate::disk::{DiskError, DiskResult};
+use crate::disk::DiskResult;
 use crate::error::ReadError;
 use crate::multi_dispatch::is_lmq;
 
@@ -276,11 +276,8 @@ impl ConsumeQueues {
                     (at, least) = (next, wanted);
                 }
                 Ok(Ok(ScanStep::Over)) | Err(ReadError::NotThere { .. }) => return Ok(()),
-                Ok(Err(cause)) | Err(ReadError::Disk(cause)) => return Err(cause),
-                Err(cause) => {
-                    let path = self.log.path(base);
-                    return Err(DiskError::new("follow", &path, std::io::Error::other(cause)));
-                }
+                Ok(Err(cause)) => return Err(cause),
+                Err(cause) => return Err(cause.into_disk("follow", &self.log.path(base))),
             }
         }
         Ok(())

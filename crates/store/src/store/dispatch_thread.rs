@@ -9,15 +9,12 @@ use std::time::Duration;
 use skua_protocol::Millis;
 use skua_protocol::sync::{lock, try_lock};
 
-use super::{IDLE_SLEEP_MAX, Store};
+use super::{DISK_FULL_RETRY_DELAY, IDLE_SLEEP_MAX, Store};
 use crate::disk::{BlockingMode, DiskError, DiskResult};
-use crate::dispatch::{DispatchError, DispatchStopReason, Dispatcher, MessageArrival};
-use crate::error::ReadError;
+use crate::dispatch::{DispatchStopReason, Dispatcher, MessageArrival};
 use crate::record_check::ValidationLevel;
 use crate::timer::TIMER_TOPIC;
 
-/// Pause of the dispatch thread when the disk is full.
-const DISK_FULL_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Rounds of dispatch on a connection's thread before the dispatch thread takes over.
 const INLINE_DISPATCH_ROUNDS: usize = 4;
 
@@ -100,14 +97,9 @@ impl Store {
                 let cause = format!("{reason} at {}, before the log's end", dispatcher.position);
                 DiskError::new("follow", self.log.dir(), std::io::Error::other(cause))
             }
-            Err(DispatchError::Queue(cause) | DispatchError::Log(ReadError::Disk(cause))) => cause,
-            Err(DispatchError::Log(cause)) => {
-                DiskError::new("follow", self.log.dir(), std::io::Error::other(cause))
-            }
+            Err(cause) => cause.into_disk("follow", self.log.dir()),
         };
-        if !cause.is_temporary() {
-            self.fail(cause.clone());
-        }
+        self.fail_unless_temporary(&cause);
         Err(cause)
     }
 

@@ -43,7 +43,7 @@ impl Store {
             (clock.due(now, dispatched, dirty), clock.next())
         };
         let result = match work.filter(|_| self.failure().is_none()) {
-            Some(CheckpointWork::Checkpoint) => self.flush_all(),
+            Some(CheckpointWork::Checkpoint) => self.flush(),
             Some(CheckpointWork::Queues { least_pages }) => {
                 let _flushing = lock(&self.flushing_queues);
                 self.queues.flush(least_pages)
@@ -98,12 +98,8 @@ impl Store {
     }
 
     /// Flushes log, index and queues, then writes the checkpoint. A disk error stops all writes.
-    pub(crate) fn flush_all(&self) -> DiskResult<()> {
-        self.save().inspect_err(|cause| {
-            if !cause.is_temporary() {
-                self.fail(cause.clone());
-            }
-        })
+    pub fn flush(&self) -> DiskResult<()> {
+        self.save().inspect_err(|cause| self.fail_unless_temporary(cause))
     }
 
     /// Returns the offset at which a recovery would begin. All earlier queue entries are durable.
@@ -158,6 +154,13 @@ impl Store {
     /// Stops all writes after a disk error; everyone who waits for a flush gets the error.
     pub(crate) fn fail(&self, cause: DiskError) {
         self.end.fail(cause);
+    }
+
+    /// Like [`fail`](Self::fail), but a temporary error such as a full disk stops nothing.
+    pub(super) fn fail_unless_temporary(&self, cause: &DiskError) {
+        if !cause.is_temporary() {
+            self.fail(cause.clone());
+        }
     }
 }
 

@@ -6,18 +6,15 @@ use std::time::Duration;
 
 use skua_protocol::Millis;
 
-use super::Store;
+use super::{DISK_FULL_RETRY_DELAY, IDLE_SLEEP_MAX, Store};
 use crate::checkpoint::IndexCheckpoint;
-use crate::disk::{DiskError, DiskResult};
+use crate::disk::DiskResult;
 use crate::error::ReadError;
 use crate::index::IndexSnapshot;
 
 /// Pause before indexing continues after it was idle, because many records at once cost less than
 /// single ones.
 const INDEX_LINGER: Duration = Duration::from_millis(20);
-/// Pause when the disk is full.
-const DISK_FULL_RETRY_DELAY: Duration = Duration::from_secs(1);
-const IDLE_SLEEP_MAX: Duration = Duration::from_secs(3600);
 /// When the store closes, it indexes at most this many bytes of log. The next start does the rest.
 const SHUTDOWN_INDEX_BYTES_MAX: u64 = 1 << 30;
 
@@ -44,19 +41,12 @@ impl Store {
             Ok(bytes) => Ok(bytes),
             // The oldest log file was deleted during the read. The next round starts after it.
             Err(ReadError::NotThere { from, min, .. }) if from < min => Ok(0),
-            Err(ReadError::Disk(cause)) => Err(self.index_failed(cause)),
-            Err(other) => {
-                let cause = std::io::Error::other(other);
-                Err(self.index_failed(DiskError::new("index", self.log.dir(), cause)))
+            Err(cause) => {
+                let cause = cause.into_disk("index", self.log.dir());
+                self.fail_unless_temporary(&cause);
+                Err(cause)
             }
         }
-    }
-
-    fn index_failed(&self, cause: DiskError) -> DiskError {
-        if !cause.is_temporary() {
-            self.fail(cause.clone());
-        }
-        cause
     }
 
     pub(crate) fn index_step(&self, context: &Context<'_>, now: Millis) -> Option<Duration> {

@@ -7,7 +7,6 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 
 use super::Store;
-use super::watermark::no_space_or;
 use crate::commit_log::RepairResult;
 use crate::disk::{BlockingMode, DiskResult};
 use crate::error::{ReadError, ReplicateError};
@@ -53,7 +52,7 @@ impl Store {
     /// Saves the master's flushed offset in the checkpoint.
     pub fn set_master_flushed_offset(&self, offset: PhysicalOffset) -> DiskResult<()> {
         lock(&self.checkpoint).master_flushed_offset = offset.0;
-        self.flush_all()
+        self.flush()
     }
 
     /// Returns the length of a commit log file in bytes.
@@ -129,8 +128,7 @@ impl Store {
             return Err(ReplicateError::NoFileStart(at.0));
         }
         let mut dispatcher = lock(&self.dispatcher);
-        let started =
-            self.log.begin_at(at.0).map_err(no_space_or(&|cause| self.log.fail(cause)))?;
+        let started = self.log.begin_at(at.0).map_err(|cause| self.log.no_room_for_copy(cause))?;
         if started {
             self.watermark.restart(at.0);
         }

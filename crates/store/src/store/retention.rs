@@ -464,7 +464,7 @@ impl Store {
         // Deleted records cannot be dispatched again after a crash, so their queue entries must be
         // durable.
         if file.end > self.checkpointed().min(self.flushed_offset().0) {
-            self.flush_all()?;
+            self.flush()?;
         } else if kept_from != u64::MAX || self.timer.is_some() {
             // The newer state and the copies must be durable before the older ones are deleted.
             self.flush_now()?;

@@ -122,7 +122,7 @@ impl Store {
         self.sum_new_bytes()?;
         if is_first && self.log.checksummed_end() > 0 {
             // A start trusts the checksums only if the checkpoint is not Java's.
-            self.flush_all()?;
+            self.flush()?;
         }
         for _ in 0..REPAIRS_PER_ROUND_MAX {
             let tried = self.log.heal_known(std::mem::take(&mut scrub.retry_at))?;

@@ -7,7 +7,7 @@ use skua_protocol::body::TimerMetrics;
 use skua_protocol::record::{NewRecord, Record};
 use skua_protocol::{Millis, PhysicalOffset, QueueId};
 
-use super::{Store, until};
+use super::{DISK_FULL_RETRY_DELAY, IDLE_SLEEP_MAX, Store, until};
 use crate::consume_queue::ConsumeQueueEntry;
 use crate::disk::{BlockingMode, DiskResult};
 use crate::error::{AppendError, LeadershipLost};
@@ -20,9 +20,6 @@ use crate::watermark::Epoch;
 /// Longest sleep while messages wait. If the clock is changed, delivery is late by this time at
 /// most.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
-const IDLE_SLEEP_MAX: Duration = Duration::from_secs(3600);
-/// Pause when the disk is full.
-const DISK_FULL_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 pub(crate) type QueueSelector = Box<dyn Fn(&str, QueueId) -> QueueId + Send + Sync>;
 
@@ -98,9 +95,7 @@ impl Store {
                 Ok(NextWakeup::Idle(at)) => return at,
                 Ok(NextWakeup::Refused(at)) => return Some(at),
                 Err(cause) => {
-                    if !cause.is_temporary() {
-                        self.fail(cause);
-                    }
+                    self.fail_unless_temporary(&cause);
                     return None;
                 }
             }

@@ -4,7 +4,6 @@ use skua_protocol::PhysicalOffset;
 use skua_protocol::record::{self, PeekedRecord, Record, RecordError};
 
 use super::Store;
-use crate::disk::DiskResult;
 use crate::error::ReadError;
 
 /// Bytes of log read at a time.
@@ -59,10 +58,5 @@ impl Store {
             }
         }
         Ok(is_intact)
-    }
-
-    /// Flushes log, queues and index, and writes the checkpoint.
-    pub fn flush(&self) -> DiskResult<()> {
-        self.flush_all()
     }
 }

@@ -6,7 +6,7 @@ use skua_protocol::{PhysicalOffset, QueueId, QueueOffset};
 
 use super::Store;
 use crate::disk::{DiskError, DiskResult};
-use crate::error::{FatalStoreError, LeadershipLost, ReplicateError};
+use crate::error::{LeadershipLost, ReplicateError};
 use crate::file_names::is_storable_topic;
 use crate::watermark::{ConfirmFuture, Epoch};
 
@@ -16,14 +16,6 @@ pub struct ExpiredQueue {
     pub topic: String,
     pub queue_id: QueueId,
     pub next: QueueOffset,
-}
-
-/// Turns a disk error into a temporary one if the disk is full. Any other disk error stops all
-/// writes.
-pub(super) fn no_space_or(
-    failed: &dyn Fn(DiskError) -> FatalStoreError,
-) -> impl Fn(DiskError) -> ReplicateError {
-    |cause| if cause.is_temporary() { ReplicateError::NoSpace(cause) } else { failed(cause).into() }
 }
 
 impl Store {
@@ -101,7 +93,10 @@ impl Store {
         if !self.watermark.is_on() || (at.0 < end && !nothing_seen) {
             return Err(ReplicateError::NotTheEnd { at: at.0, end });
         }
-        let failed = |cause| self.failed(cause);
+        let failed = |cause| self.end.fail(cause);
+        let no_space_or_failed = |cause: DiskError| {
+            if cause.is_temporary() { ReplicateError::NoSpace(cause) } else { failed(cause).into() }
+        };
         if at.0 < end {
             // The old queue entries would be mistaken for those of the messages that are stored
             // again.
@@ -109,7 +104,7 @@ impl Store {
             self.disk.sync_dir(&self.options.root).map_err(failed)?;
         }
         // These entries are only in the log so far.
-        self.queues.load_deferred().map_err(no_space_or(&failed))?;
+        self.queues.load_deferred().map_err(no_space_or_failed)?;
         if let Some(own) = &mut checkpoint.own {
             // Otherwise the next start would report the missing records as damage.
             (own.flushed, own.dispatched) = (0, 0);
@@ -130,17 +125,11 @@ impl Store {
             if !is_storable_topic(topic) {
                 continue;
             }
-            let queue = self.queues.get(topic, *queue_id).map_err(no_space_or(&failed))?;
-            self.queues.continue_queue_at(&queue, next.0).map_err(no_space_or(&failed))?;
+            let queue = self.queues.get(topic, *queue_id).map_err(no_space_or_failed)?;
+            self.queues.continue_queue_at(&queue, next.0).map_err(no_space_or_failed)?;
         }
         self.queues.flush_all().map_err(failed)?;
         Ok(())
-    }
-
-    /// Stops all writes after a disk error, and notes the error for the next start.
-    fn failed(&self, cause: DiskError) -> FatalStoreError {
-        self.fail(cause.clone());
-        self.log.fail(cause)
     }
 
     /// Removes all records from `to` on, durably.
@@ -161,7 +150,7 @@ impl Store {
             self.watermark.confirmed(),
             dispatcher.position
         );
-        let failed = |cause| self.failed(cause);
+        let failed = |cause| self.end.fail(cause);
         if let Some(own) = &mut checkpoint.own
             && own.flushed > to
         {
