@@ -431,36 +431,6 @@ impl CommitLog {
         self.refusing.store(true, Ordering::SeqCst);
         tail.end
     }
-}
-
-impl CommitLog {
-    /// Passes the non-empty parts of the file at `base` to `look`, from byte `from` on, each with
-    /// its position in the file, until `look` returns true. Pieces of `step` bytes overlap by
-    /// `overlap` bytes, so that no shorter pattern is cut in two.
-    pub(crate) fn search(
-        &self,
-        base: u64,
-        from: u64,
-        step: u64,
-        overlap: u64,
-        look: &mut dyn FnMut(u64, &[u8]) -> DiskResult<bool>,
-    ) -> DiskResult<()> {
-        let file = self.file(base)?;
-        let mut buffer = Vec::new();
-        for stretch in file.data(from)? {
-            let mut at = stretch.start;
-            while at < stretch.end {
-                let to = stretch.end.min(at + step);
-                buffer.resize((to - at) as usize, 0);
-                file.read_at(&mut buffer, at)?;
-                if look(at, &buffer)? {
-                    return Ok(());
-                }
-                at = if to == stretch.end { to } else { to - overlap };
-            }
-        }
-        Ok(())
-    }
 
     /// Overwrites the bytes at `at`, durably. Only for damaged bytes, because readers may be
     /// reading them.

@@ -16,7 +16,7 @@ use crate::checkpoint::Checkpoint;
 use crate::checkpoint::LastShutdown;
 use crate::commit_log::{CommitLog, MAGIC_LEN, MAGIC_POSITION, NextRecord};
 use crate::disk::{BlockingMode, DiskResult};
-use crate::error::{LogCorruption, ReadError};
+use crate::error::{LogCorruption, is_found};
 
 /// A disk writes a sector as a whole or not at all.
 const SECTOR_SIZE: u64 = 512;
@@ -103,17 +103,8 @@ pub(crate) fn judge(
 /// Returns true if the process stopped during an append. The first bytes of a record are written
 /// last, so whole records may follow them.
 fn is_unfinished(log: &CommitLog, at: u64) -> DiskResult<bool> {
-    let mut last_of_head = Vec::new();
-    match log.read_into(
-        at + MAGIC_POSITION + MAGIC_LEN - 1,
-        1,
-        BlockingMode::ForDisk,
-        &mut last_of_head,
-    ) {
-        Ok(()) => Ok(last_of_head == [0]),
-        Err(ReadError::Disk(cause)) => Err(cause),
-        Err(_) => Ok(false),
-    }
+    let (last_of_head, mut byte) = (at + MAGIC_POSITION + MAGIC_LEN - 1, Vec::new());
+    Ok(is_found(log.read_into(last_of_head, 1, BlockingMode::ForDisk, &mut byte))? && byte == [0])
 }
 
 /// Returns true if a sector in `range` looks as if it never reached the disk. A whole record
@@ -135,10 +126,9 @@ fn has_lost_sector(log: &CommitLog, range: Range<u64>) -> DiskResult<bool> {
             .min(log.file_size())
             .min(end - base);
         bytes.clear();
-        match log.read_into(at, (to - in_file) as usize, BlockingMode::ForDisk, &mut bytes) {
-            Ok(()) => {}
-            Err(ReadError::Disk(cause)) => return Err(cause),
-            Err(_) => break,
+        if !is_found(log.read_into(at, (to - in_file) as usize, BlockingMode::ForDisk, &mut bytes))?
+        {
+            break;
         }
         let mut rest = &bytes[..];
         let mut position = in_file;

@@ -201,3 +201,13 @@ impl ReadError {
         }
     }
 }
+
+/// Returns false if the log does not have what was read. Returns an error if the disk failed, or if the
+/// bytes are damaged and another copy of them may exist.
+pub(crate) fn is_found(read: Result<(), ReadError>) -> Result<bool, DiskError> {
+    match read {
+        Ok(()) => Ok(true),
+        Err(ReadError::Disk(cause)) => Err(cause),
+        Err(_) => Ok(false),
+    }
+}

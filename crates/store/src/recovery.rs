@@ -23,7 +23,7 @@ use crate::consume_queue::ConsumeQueues;
 use crate::damage::{self, DamageVerdict, InvalidOffset};
 use crate::disk::{BlockingMode, Disk, DiskError};
 use crate::dispatch::{DispatchStopReason, Dispatcher};
-use crate::error::{LogCorruption, OpenError, ReadError};
+use crate::error::{LogCorruption, OpenError, is_found};
 use crate::options::CorruptionPolicy;
 use crate::record_check::{CrcChecks, ValidationLevel};
 
@@ -411,10 +411,8 @@ fn start(log: &CommitLog, checkpoint: &Checkpoint, check_crc: bool) -> Result<u6
 /// Returns the store time of the file's first record; `None` if it has no valid one.
 fn first_timestamp(log: &CommitLog, base: u64, check_crc: bool) -> Result<Option<u64>, OpenError> {
     let mut bytes = Vec::new();
-    match log.record_at(base, None, &mut bytes) {
-        Ok(()) => {}
-        Err(ReadError::Disk(cause)) => return Err(cause.into()),
-        Err(_) => return Ok(None),
+    if !is_found(log.record_at(base, None, &mut bytes))? {
+        return Ok(None);
     }
     let Ok(PeekedRecord::Message { .. }) = next(&bytes) else { return Ok(None) };
     let record = Record::parse_with(&bytes, check_crc);

@@ -36,7 +36,7 @@ use crate::config_files::ConfigFiles;
 use crate::consume_queue::{ConsumeQueues, QUEUE_OFFSET_MAX, gets_queue_entry, inner_messages};
 use crate::disk::{BlockingMode, Disk, DiskError, DiskLock, DiskResult, DiskSpace};
 use crate::dispatch::{Dispatcher, FilterBitMapFn, MessageArrival};
-use crate::error::{FatalStoreError, FlushError, OpenError, ReadError};
+use crate::error::{FatalStoreError, FlushError, OpenError, ReadError, is_found};
 use crate::flush::{CheckpointScheduler, FlushFuture, FlushScheduler, FlushWatermark};
 use crate::handles::FileHandleCache;
 use crate::index::{KeyIndex, PendingIndexKeys};
@@ -613,11 +613,9 @@ impl Store {
             return Ok(None);
         }
         let mut bytes = Vec::new();
-        match self.log.repaired_record_at(offset.0, size.map(|size| size as usize), &mut bytes) {
-            Ok(()) => Ok(Some(UncheckedRecord::new(bytes.into()))),
-            Err(cause @ ReadError::Disk(_)) => Err(cause),
-            Err(_) => Ok(None),
-        }
+        let read =
+            self.log.repaired_record_at(offset.0, size.map(|size| size as usize), &mut bytes);
+        Ok(is_found(read)?.then(|| UncheckedRecord::new(bytes.into())))
     }
 
     /// Like [`appended_record_at`](Self::appended_record_at), but does not copy and does not read

@@ -1,12 +1,14 @@
 //! Finds the next whole record after invalid bytes.
 
+use std::ops::Range;
+
 use memchr::memmem;
 use skua_protocol::Millis;
 use skua_protocol::record::{MAGIC_V1, MAGIC_V2, Record};
 
 use super::CommitLog;
 use crate::disk::DiskResult;
-use crate::error::ReadError;
+use crate::error::is_found;
 use crate::torn;
 
 /// Bytes searched at a time.
@@ -31,46 +33,39 @@ impl CommitLog {
     /// Returns the first whole record after `end` that is not older than `since`. Older records are
     /// remains, because Java does not clear what it cuts.
     pub(crate) fn next_record(&self, end: u64, since: Millis) -> DiskResult<Option<NextRecord>> {
-        let mut record = Vec::new();
-        let mut found = None;
-        for base in self.files() {
-            let file_end = base + self.file_size();
-            if file_end <= end {
-                continue;
-            }
-            self.search(
-                base,
-                end.max(base) - base,
-                SCAN_CHUNK_BYTES,
-                MAGIC_LEN - 1,
-                &mut |start, bytes| {
-                    for at in magics(bytes) {
-                        let Some(offset) = (base + start + at).checked_sub(MAGIC_POSITION) else {
-                            continue;
-                        };
-                        if offset <= end {
-                            continue;
-                        }
-                        match self.record_at(offset, None, &mut record) {
-                            Ok(()) => {}
-                            Err(ReadError::Disk(cause)) => return Err(cause),
-                            Err(_) => continue,
-                        }
-                        let Ok(parsed) = Record::parse_with(&record, true) else { continue };
-                        let timestamp = parsed.store_timestamp();
-                        if timestamp >= since && !torn::has_lost_sector(&parsed, offset) {
-                            found = Some(NextRecord { offset, timestamp });
-                            return Ok(true);
+        let mut bytes = Vec::new();
+        for base in self.files().into_iter().filter(|base| base + self.file_size > end) {
+            let file = self.file(base)?;
+            for Range { mut start, end: data_end } in file.data(end.saturating_sub(base))? {
+                while start < data_end {
+                    let to = data_end.min(start + SCAN_CHUNK_BYTES);
+                    bytes.resize((to - start) as usize, 0);
+                    file.read_at(&mut bytes, start)?;
+                    for at in magics(&bytes) {
+                        let offset = (base + start + at).saturating_sub(MAGIC_POSITION);
+                        if offset > end
+                            && let Some(timestamp) = self.time_of_whole_record(offset)?
+                            && timestamp >= since
+                        {
+                            return Ok(Some(NextRecord { offset, timestamp }));
                         }
                     }
-                    Ok(false)
-                },
-            )?;
-            if found.is_some() {
-                break;
+                    // The pieces overlap, so that no magic is cut in two.
+                    start = if to == data_end { to } else { to - (MAGIC_LEN - 1) };
+                }
             }
         }
-        Ok(found)
+        Ok(None)
+    }
+
+    /// Returns the store time of the record at `offset`; `None` if no whole record begins there.
+    fn time_of_whole_record(&self, offset: u64) -> DiskResult<Option<Millis>> {
+        let mut bytes = Vec::new();
+        if !is_found(self.record_at(offset, None, &mut bytes))? {
+            return Ok(None);
+        }
+        let record = Record::parse_with(&bytes, true).ok();
+        Ok(record.filter(|it| !torn::has_lost_sector(it, offset)).map(|it| it.store_timestamp()))
     }
 }
 

@@ -19,7 +19,7 @@ use super::entry::{ENTRY_LEN, RawQueueEntry};
 use super::queue::{ConsumeQueue, DeferredEntries, QueueState};
 use crate::commit_log::dirty_bytes;
 use crate::disk::{DiskError, DiskResult, FileAllocation};
-use crate::error::ReadError;
+use crate::error::is_found;
 use crate::file_names::base_of;
 use crate::multi_dispatch::is_lmq;
 
@@ -341,10 +341,8 @@ impl ConsumeQueues {
         size: Option<usize>,
     ) -> DiskResult<bool> {
         let mut bytes = Vec::new();
-        match self.log.record_at(at, size, &mut bytes) {
-            Ok(()) => {}
-            Err(ReadError::Disk(cause)) => return Err(cause),
-            Err(_) => return Ok(false),
+        if !is_found(self.log.record_at(at, size, &mut bytes))? {
+            return Ok(false);
         }
         let Ok(record) = Record::parse(&bytes) else { return Ok(false) };
         Ok(is_lmq(&queue.topic)

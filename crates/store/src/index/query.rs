@@ -11,6 +11,7 @@ use skua_protocol::{Millis, PhysicalOffset};
 use super::KeyIndex;
 use super::layout::{ENTRY_LEN, IndexEntry, IndexFileHeader, IndexLayout, SLOT_LEN};
 use crate::disk::{DiskFile, DiskResult};
+use crate::error::ReadError;
 
 /// Maximum number of entries read for one search. Java has no limit, so a tag with millions of
 /// messages and a short time range can take minutes.
@@ -83,8 +84,8 @@ impl KeyIndex {
         hash: u32,
         begin: u64,
         end: u64,
-        hit: &mut dyn FnMut(u64) -> DiskResult<bool>,
-    ) -> DiskResult<()> {
+        hit: &mut dyn FnMut(u64) -> Result<bool, ReadError>,
+    ) -> Result<(), ReadError> {
         let (views, waiting) = self.views(hash)?;
         let mut scanned = 0;
         for (nth, view) in views.iter().rev().enumerate() {

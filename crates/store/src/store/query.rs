@@ -39,32 +39,21 @@ impl Store {
         let mut bytes = 0;
         let (begin, end) = (query.begin.0.max(0) as u64, query.end.0.max(0) as u64);
         let hash = key_hash(query.topic, query.kind, query.key);
-        let mut failed = None;
         let mut scanned = 0;
         index.search(hash, begin, end, &mut |offset| {
             scanned += 1;
             if found.len() >= query.count || scanned > SCANNED_MESSAGES_MAX {
                 return Ok(false);
             }
-            match self.matching(query, offset) {
-                Ok(Some(message)) => {
-                    if !found.is_empty() && bytes + message.len() > RESULT_BYTES_MAX {
-                        return Ok(false);
-                    }
-                    bytes += message.len();
-                    found.insert(offset, message);
-                }
-                Ok(None) => {}
-                Err(cause) => {
-                    failed = Some(cause);
+            if let Some(message) = self.matching(query, offset)? {
+                if !found.is_empty() && bytes + message.len() > RESULT_BYTES_MAX {
                     return Ok(false);
                 }
+                bytes += message.len();
+                found.insert(offset, message);
             }
             Ok(found.len() < query.count)
         })?;
-        if let Some(cause) = failed {
-            return Err(cause);
-        }
         if found.is_empty() {
             return Ok(KeyQueryResult::default());
         }

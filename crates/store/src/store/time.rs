@@ -6,7 +6,7 @@ use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use super::Store;
 use crate::consume_queue::{ConsumeQueue, bisect};
 use crate::disk::{BlockingMode, DiskResult};
-use crate::error::ReadError;
+use crate::error::is_found;
 
 /// Which message near a time is searched for (Java: `BoundaryType`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -153,15 +153,12 @@ impl Store {
         let Some(entry) = entries.first() else { return Ok(None) };
         let mut bytes = Vec::new();
         let size = Some(entry.size as usize);
-        match self.log.record_at(entry.physical_offset.0, size, &mut bytes) {
-            Ok(()) => {
-                let time = Record::parse(&bytes).ok().map(|record| record.store_timestamp());
-                let end = entry.physical_offset.0 + u64::from(entry.size);
-                Ok(time.inspect(|time| queue.note_store_time(end, *time)))
-            }
-            Err(ReadError::Disk(cause)) => Err(cause),
-            Err(_) => Ok(None),
+        if !is_found(self.log.record_at(entry.physical_offset.0, size, &mut bytes))? {
+            return Ok(None);
         }
+        let time = Record::parse(&bytes).ok().map(|record| record.store_timestamp());
+        let end = entry.physical_offset.0 + u64::from(entry.size);
+        Ok(time.inspect(|time| queue.note_store_time(end, *time)))
     }
 }
 

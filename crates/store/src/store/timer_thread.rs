@@ -10,10 +10,10 @@ use skua_protocol::{Millis, PhysicalOffset, QueueId};
 use super::{DISK_FULL_RETRY_DELAY, IDLE_SLEEP_MAX, Store, until};
 use crate::consume_queue::ConsumeQueueEntry;
 use crate::disk::{BlockingMode, DiskResult};
-use crate::error::{AppendError, LeadershipLost};
+use crate::error::{AppendError, LeadershipLost, is_found};
 use crate::timer::{
     DueAction, DueActionFn, NextWakeup, TIMER_QUEUE, TIMER_TOPIC, Timer, TimerCheckpoint,
-    TimerMessageStore, TimerState, found,
+    TimerMessageStore, TimerState,
 };
 use crate::watermark::Epoch;
 
@@ -266,7 +266,7 @@ impl TimerMessageStore for Store {
     }
 
     fn record(&self, offset: u64, size: u32, buffer: &mut Vec<u8>) -> DiskResult<bool> {
-        found(self.log.repaired_record_at(offset, Some(size as usize), buffer))
+        is_found(self.log.repaired_record_at(offset, Some(size as usize), buffer))
     }
 
     fn record_of(&self, entry: &mut ConsumeQueueEntry, buffer: &mut Vec<u8>) -> DiskResult<bool> {

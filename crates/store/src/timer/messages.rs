@@ -6,8 +6,8 @@ use skua_protocol::{Millis, QueueId};
 
 use super::DueAction;
 use crate::consume_queue::ConsumeQueueEntry;
-use crate::disk::{DiskError, DiskResult};
-use crate::error::{AppendError, LeadershipLost, ReadError};
+use crate::disk::DiskResult;
+use crate::error::{AppendError, LeadershipLost};
 use crate::watermark::Epoch;
 
 pub use skua_protocol::names::TIMER_TOPIC;
@@ -80,14 +80,4 @@ pub(crate) trait TimerMessageStore {
 
     /// Returns the first offset of the log.
     fn min_physical_offset(&self) -> u64;
-}
-
-/// Returns false if there is no record. Returns an error if the disk failed, or if the record is
-/// damaged and another copy of it may exist.
-pub(crate) fn found(read: Result<(), ReadError>) -> Result<bool, DiskError> {
-    match read {
-        Ok(()) => Ok(true),
-        Err(ReadError::Disk(cause)) => Err(cause),
-        Err(_) => Ok(false),
-    }
 }

@@ -66,7 +66,7 @@ use wheel::TimerWheel;
 
 pub use layout::TimerCheckpoint;
 pub use messages::TIMER_TOPIC;
-pub(crate) use messages::{TIMER_QUEUE, TimerMessageStore, found};
+pub(crate) use messages::{TIMER_QUEUE, TimerMessageStore};
 pub use moved::copy_timer;
 pub use waiting::DueAction;
 pub(crate) use waiting::DueActionFn;

@@ -10,7 +10,7 @@ use super::{ReadResult, ReadStatus, SelectedEntries, WouldBlock, empty};
 use crate::commit_log::RepairResult;
 use crate::consume_queue::{ConsumeQueue, ConsumeQueueEntry};
 use crate::disk::{BlockingMode, DiskError, DiskResult};
-use crate::error::ReadError;
+use crate::error::{ReadError, is_found};
 use crate::{Store, UncheckedRecord};
 
 impl Store {
@@ -34,13 +34,10 @@ impl Store {
         entry: &mut ConsumeQueueEntry,
         buffer: &mut Vec<u8>,
     ) -> DiskResult<bool> {
-        let mut read = |entry: &ConsumeQueueEntry| {
+        let mut read = |entry: &ConsumeQueueEntry| -> DiskResult<bool> {
             let (at, size) = (entry.physical_offset.0, entry.size as usize);
-            match self.log.repaired_record_at(at, Some(size), buffer) {
-                Ok(()) => Ok(is_record(queue, entry, buffer, false)),
-                Err(ReadError::Disk(cause)) => Err(cause),
-                Err(_) => Ok(false),
-            }
+            let read = self.log.repaired_record_at(at, Some(size), buffer);
+            Ok(is_found(read)? && is_record(queue, entry, buffer, false))
         };
         if read(entry)? {
             return Ok(true);
