@@ -321,6 +321,9 @@ impl Dispatcher {
         let bits = self.bits.as_ref().and_then(|bits| bits.get());
         let bits = bits.and_then(|bits| bits(record.topic(), record.properties()));
         let bits: Box<[u8]> = bits.unwrap_or_default().into();
+        let slot =
+            RawQueueEntry { physical_offset: position, size: record.size() as i32, tags_code };
+        let store_timestamp = record.store_timestamp();
         for (TopicQueue { topic, queue }, queue_offset) in self.multi_dispatch.more_queues(record) {
             if !is_storable_topic(topic) || queues.was_deleted(topic, position) {
                 continue;
@@ -328,12 +331,8 @@ impl Dispatcher {
             self.batch.push(PendingEntry {
                 queue: self.recent.get(queues, topic, queue),
                 queue_offset,
-                slot: RawQueueEntry {
-                    physical_offset: position,
-                    size: record.size() as i32,
-                    tags_code,
-                },
-                store_timestamp: record.store_timestamp(),
+                slot,
+                store_timestamp,
                 messages: 1,
                 bits: bits.clone(),
             });
@@ -342,12 +341,8 @@ impl Dispatcher {
         self.batch.push(PendingEntry {
             queue,
             queue_offset,
-            slot: RawQueueEntry {
-                physical_offset: position,
-                size: record.size() as i32,
-                tags_code,
-            },
-            store_timestamp: record.store_timestamp(),
+            slot,
+            store_timestamp,
             messages,
             bits,
         });

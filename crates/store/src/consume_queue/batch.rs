@@ -18,17 +18,15 @@ use skua_protocol::properties::{INNER_BASE, INNER_NUM};
 use skua_protocol::record::{FLAG_INNER_BATCH, Record};
 
 use super::entry::tags_code;
+use super::load::last_valid_end;
 use super::queue::{ConsumeQueue, QueueState};
 use super::{ConsumeQueueEntry, ConsumeQueues, bisect};
-use crate::commit_log::dirty_bytes;
 use crate::disk::{BlockingMode, DiskError, DiskResult};
 use crate::error::ReadError;
 
 /// Bytes of an entry on disk.
 pub(crate) const BATCH_ENTRY_LEN: usize = 46;
 const ENTRY_BYTES: u64 = BATCH_ENTRY_LEN as u64;
-/// If the last entry does not match its record, this many entries before it are checked one by one.
-const TAIL_CHECK_ENTRIES: u64 = 1024;
 /// Entries read at a time.
 const ENTRIES_PER_READ: u64 = 32;
 
@@ -383,7 +381,7 @@ impl ConsumeQueues {
                 Ok(true)
             })?;
         } else if !self.recovering.load(Ordering::SeqCst) {
-            self.trim_batches(queue, &mut queue.state())?;
+            self.trim(queue)?;
         }
         Ok(())
     }
@@ -415,13 +413,7 @@ impl ConsumeQueues {
             let slot = self.batch(queue, index, BlockingMode::ForDisk)?;
             Ok::<_, DiskError>(slot.is_written() && slot.physical_offset < trusted)
         })?;
-        let near = first.max(end.saturating_sub(TAIL_CHECK_ENTRIES));
-        for index in (near..end).rev() {
-            if self.batch_matches_record(queue, index)? {
-                return Ok(index + 1);
-            }
-        }
-        bisect(first..near, |index| self.batch_matches_record(queue, index))
+        last_valid_end(first..end, |index| self.batch_matches_record(queue, index))
     }
 
     /// Returns true if the entry at `index` matches its record in the log. If the record was
@@ -464,24 +456,12 @@ impl ConsumeQueues {
         state: &QueueState,
         trusted: u64,
     ) -> DiskResult<bool> {
-        let end_byte = state.batches.end * ENTRY_BYTES;
-        let mut base = state.files.end;
-        while base > state.files.start && base > end_byte {
-            base -= self.file_size(queue);
-            let from = end_byte.saturating_sub(base);
-            let bytes = dirty_bytes(&*self.file(queue, base)?, from)?;
-            if bytes == 0 {
-                continue;
+        for index in self.last_remains(queue, state, state.batches.end, ENTRY_BYTES)? {
+            let slot = self.batch(queue, index, BlockingMode::ForDisk)?;
+            let is_known = (self.log.min()..trusted).contains(&slot.physical_offset);
+            if is_known && self.batch_matches_record(queue, index)? {
+                return Ok(true);
             }
-            let last = (base + from + bytes - 1) / ENTRY_BYTES;
-            for index in last.saturating_sub(1).max(state.batches.end)..=last {
-                let slot = self.batch(queue, index, BlockingMode::ForDisk)?;
-                let is_known = (self.log.min()..trusted).contains(&slot.physical_offset);
-                if is_known && self.batch_matches_record(queue, index)? {
-                    return Ok(true);
-                }
-            }
-            return Ok(false);
         }
         Ok(false)
     }
@@ -511,15 +491,6 @@ impl ConsumeQueues {
         }
         let first = self.batch(queue, base / ENTRY_BYTES, BlockingMode::ForDisk)?;
         Ok(first.is_written() && first.physical_offset < durable)
-    }
-
-    /// Deletes everything after the end of the queue.
-    pub(super) fn trim_batches(
-        &self,
-        queue: &ConsumeQueue,
-        state: &mut QueueState,
-    ) -> DiskResult<()> {
-        self.cut_after_byte(queue, state, state.batches.end * ENTRY_BYTES)
     }
 
     /// Moves the start of the queue to its first record that is still in the log. The caller holds

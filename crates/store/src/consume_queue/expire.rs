@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use skua_protocol::QueueId;
-use skua_protocol::sync::read_lock;
 
 use super::entry::ENTRY_LEN;
 use super::queue::QueueState;
@@ -11,25 +10,10 @@ use super::{ConsumeQueue, ConsumeQueues, bisect};
 use crate::disk::DiskResult;
 
 impl ConsumeQueues {
-    /// Returns every queue in memory, loaded or not.
-    pub(crate) fn known_queues(&self) -> Vec<Arc<ConsumeQueue>> {
-        let mut known = Vec::new();
-        for shard in &self.shards {
-            let topics = read_lock(shard);
-            known.extend(topics.values().flatten().cloned());
-        }
-        known
-    }
-
     /// Returns the queues in memory that may have records before the start of the log.
     pub(crate) fn expired_queues(&self) -> Vec<Arc<ConsumeQueue>> {
-        let (mut expired, log_min) = (Vec::new(), self.log.min());
-        for shard in &self.shards {
-            let topics = read_lock(shard);
-            let queues = topics.values().flatten();
-            expired.extend(queues.filter(|queue| queue.physical_start() < log_min).cloned());
-        }
-        expired
+        let log_min = self.log.min();
+        self.known_queues(|queue| queue.physical_start() < log_min)
     }
 
     /// Moves the start of the queue to its first record that is still in the log. A queue that is

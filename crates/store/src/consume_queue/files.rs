@@ -202,6 +202,18 @@ impl ConsumeQueues {
         Ok(())
     }
 
+    /// Returns the entry of the message at queue offset `index`; `None` after the end of the queue.
+    pub(crate) fn entry(
+        &self,
+        queue: &ConsumeQueue,
+        index: u64,
+        wait: BlockingMode,
+    ) -> DiskResult<Option<ConsumeQueueEntry>> {
+        let mut entries = Vec::with_capacity(1);
+        self.entries(queue, index, 1, wait, &mut entries)?;
+        Ok(entries.first().copied())
+    }
+
     /// Returns the first queue offset of the file after the one that contains `index`. For a batch
     /// queue, returns the next index.
     pub(crate) fn next_file(&self, queue: &ConsumeQueue, index: u64) -> u64 {
@@ -335,11 +347,8 @@ impl ConsumeQueues {
             return Ok(());
         }
         for topic in topics {
-            match self.disk.sync_dir(&self.topic_dir(topic, self.is_batch(topic))) {
-                // The topic was deleted in the meantime.
-                Err(cause) if cause.is_not_found() => {}
-                synced => synced?,
-            }
+            // The topic may have been deleted in the meantime.
+            self.disk.sync_deletions(&self.topic_dir(topic, self.is_batch(topic)))?;
         }
         for (dir, is_batch) in [(&self.dir, false), (&self.batch_dir, true)] {
             if topics.iter().any(|topic| self.is_batch(topic) == is_batch) {

@@ -14,9 +14,9 @@ use skua_protocol::blocking::block_in_place;
 use skua_protocol::record::Record;
 use skua_protocol::{QueueId, QueueOffset};
 
-use super::ConsumeQueues;
 use super::entry::{ENTRY_LEN, RawQueueEntry};
 use super::queue::{ConsumeQueue, DeferredEntries, QueueState};
+use super::{BATCH_ENTRY_LEN, ConsumeQueues};
 use crate::commit_log::dirty_bytes;
 use crate::disk::{DiskError, DiskResult, FileAllocation};
 use crate::error::is_found;
@@ -139,19 +139,6 @@ impl ConsumeQueues {
         Ok(LastEntries { first: base / ENTRY_BYTES + start, bytes })
     }
 
-    /// Returns the end of the entries in `range` whose records are in the log. Invalid entries are
-    /// normally the last ones. After damage this may not hold, so the last entries are checked one
-    /// by one before a binary search.
-    fn last_valid_end(&self, queue: &ConsumeQueue, range: Range<u64>) -> DiskResult<u64> {
-        let near = range.start.max(range.end.saturating_sub(TAIL_CHECK_ENTRIES));
-        for index in (near..range.end).rev() {
-            if self.may_stay(queue, index)? {
-                return Ok(index + 1);
-            }
-        }
-        bisect(range.start..near, |index| self.may_stay(queue, index))
-    }
-
     /// Finds where the queue begins, and where the entries of the records before `trusted` end.
     fn find_bounds(&self, queue: &ConsumeQueue, trusted: u64) -> DiskResult<NeededRepairs> {
         let mut state = queue.state();
@@ -175,7 +162,7 @@ impl ConsumeQueues {
         if end > first && !self.may_stay(queue, end - 1)? {
             let at = slot(end - 1)?.physical_offset;
             has_wrong_size = self.has_record(queue, end - 1, at, None).unwrap_or(false);
-            end = self.last_valid_end(queue, first..end)?;
+            end = last_valid_end(first..end, |index| self.may_stay(queue, index))?;
             skua_coverage::warn!(topic = %queue.topic, queue = queue.id.0, end,
                 "consume queue had entries of records that are not in the log; they are cut");
         }
@@ -230,27 +217,36 @@ impl ConsumeQueues {
         end: u64,
         trusted: u64,
     ) -> DiskResult<bool> {
-        let end_byte = end * ENTRY_LEN as u64;
-        let mut base = state.files.end;
-        while base > state.files.start && base > end_byte {
-            base -= self.file_size(queue);
-            let from = end_byte.saturating_sub(base);
-            let bytes = dirty_bytes(&*self.file(queue, base)?, from)?;
-            if bytes == 0 {
-                continue;
+        for index in self.last_remains(queue, state, end, ENTRY_LEN as u64)? {
+            let slot = self.slot(queue, index)?;
+            let is_known = (self.log.min()..trusted).contains(&slot.physical_offset);
+            if !slot.is_blank() && is_known && self.may_stay(queue, index)? {
+                return Ok(true);
             }
-            let last = (base + from + bytes - 1) / ENTRY_LEN as u64;
-            // The last entry may be partly written.
-            for index in last.saturating_sub(1).max(end)..=last {
-                let slot = self.slot(queue, index)?;
-                let is_known = (self.log.min()..trusted).contains(&slot.physical_offset);
-                if !slot.is_blank() && is_known && self.may_stay(queue, index)? {
-                    return Ok(true);
-                }
-            }
-            return Ok(false);
         }
         Ok(false)
+    }
+
+    /// Returns the last two entries from `end` on that the files have, because the last one may be
+    /// partly written. Each entry has `len` bytes.
+    pub(super) fn last_remains(
+        &self,
+        queue: &ConsumeQueue,
+        state: &QueueState,
+        end: u64,
+        len: u64,
+    ) -> DiskResult<Range<u64>> {
+        let mut base = state.files.end;
+        while base > state.files.start && base > end * len {
+            base -= self.file_size(queue);
+            let from = (end * len).saturating_sub(base);
+            let bytes = dirty_bytes(&*self.file(queue, base)?, from)?;
+            if bytes > 0 {
+                let last = (base + from + bytes - 1) / len;
+                return Ok(last.saturating_sub(1).max(end)..last + 1);
+            }
+        }
+        Ok(end..end)
     }
 
     /// Returns the bytes of the queue that its files cover without a gap, from the first file on.
@@ -355,7 +351,8 @@ impl ConsumeQueues {
     pub(super) fn trim(&self, queue: &ConsumeQueue) -> DiskResult<()> {
         let mut state = queue.state();
         if queue.is_batch() {
-            return self.trim_batches(queue, &mut state);
+            let end_byte = state.batches.end * BATCH_ENTRY_LEN as u64;
+            return self.cut_after_byte(queue, &mut state, end_byte);
         }
         self.cut_after(queue, &mut state, queue.max())
     }
@@ -387,7 +384,7 @@ impl ConsumeQueues {
         self.cut_after_byte(queue, state, end_byte)
     }
 
-    pub(super) fn cut_after_byte(
+    fn cut_after_byte(
         &self,
         queue: &ConsumeQueue,
         state: &mut QueueState,
@@ -417,6 +414,22 @@ impl ConsumeQueues {
         }
         Ok(())
     }
+}
+
+/// Returns the end of the entries in `range` whose records are in the log. Invalid entries are
+/// normally the last ones. After damage this may not hold, so the last entries are checked one
+/// by one before a binary search.
+pub(super) fn last_valid_end(
+    range: Range<u64>,
+    is_valid: impl Fn(u64) -> DiskResult<bool>,
+) -> DiskResult<u64> {
+    let near = range.start.max(range.end.saturating_sub(TAIL_CHECK_ENTRIES));
+    for index in (near..range.end).rev() {
+        if is_valid(index)? {
+            return Ok(index + 1);
+        }
+    }
+    bisect(range.start..near, is_valid)
 }
 
 /// Binary search: returns the first index of `range` for which `holds` is false. `holds` must be

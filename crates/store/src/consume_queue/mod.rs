@@ -379,15 +379,22 @@ impl ConsumeQueues {
         found.map(|queue| queue.filter(|it| it.is_loaded()).map(|it| it.min()..end(it))).collect()
     }
 
+    /// Returns the queues in memory, loaded or not, that `is_chosen` accepts. It must take no lock.
+    pub(crate) fn known_queues(
+        &self,
+        is_chosen: impl Fn(&ConsumeQueue) -> bool,
+    ) -> Vec<Arc<ConsumeQueue>> {
+        let mut known = Vec::new();
+        for shard in &self.shards {
+            let topics = read_lock(shard);
+            known.extend(topics.values().flatten().filter(|queue| is_chosen(queue)).cloned());
+        }
+        known
+    }
+
     /// Returns every loaded queue.
     pub(crate) fn loaded(&self) -> Vec<Arc<ConsumeQueue>> {
-        let mut loaded = Vec::new();
-        for shard in &self.shards {
-            for queues in read_lock(shard).values() {
-                loaded.extend(queues.iter().filter(|queue| queue.is_loaded()).cloned());
-            }
-        }
-        loaded
+        self.known_queues(ConsumeQueue::is_loaded)
     }
 
     /// Removes all queues from memory, for a recovery that starts again.
@@ -419,7 +426,7 @@ impl ConsumeQueues {
                 }
             }
         }
-        for queue in self.known_queues() {
+        for queue in self.known_queues(|_| true) {
             if queue.max() > 0 || queue.physical_end() > 0 {
                 all.insert(TopicQueue { topic: queue.topic.to_string(), queue: queue.id });
             }

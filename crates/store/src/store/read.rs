@@ -253,18 +253,12 @@ impl Store {
     /// end of the log. Returns false if there is no such message (Java:
     /// `checkInMemByConsumeOffset`).
     pub fn in_memory(&self, topic: &str, queue_id: QueueId, offset: QueueOffset) -> bool {
-        let mut entries = Vec::with_capacity(1);
-        let found = self.queues.find(topic, queue_id).and_then(|queue| {
-            if offset.0 < queue.min() {
-                return Ok(());
-            }
-            self.queues.entries(&queue, offset.0, 1, BlockingMode::ForDisk, &mut entries)
-        });
-        let end = self.log.appended();
-        found.is_ok()
-            && entries.first().is_some_and(|entry| {
-                end.saturating_sub(entry.physical_offset.0) <= self.memory_bytes()
-            })
+        let queue = self.queues.find(topic, queue_id).ok().filter(|it| offset.0 >= it.min());
+        let entry =
+            queue.and_then(|it| self.queues.entry(&it, offset.0, BlockingMode::ForDisk).ok()?);
+        entry.is_some_and(|entry| {
+            self.distance_to_end(entry.physical_offset).0 <= self.memory_bytes()
+        })
     }
 
     /// Selects entries until a limit is reached.

@@ -89,7 +89,7 @@ impl Store {
             return BTreeSet::new();
         }
         withheld_from.store(NO_LIMIT, Ordering::SeqCst);
-        let queues = self.queues.known_queues();
+        let queues = self.queues.known_queues(|_| true);
         let withheld = queues.iter().filter(|queue| queue.physical_end() > from);
         withheld.map(|queue| queue.topic().to_owned()).collect()
     }

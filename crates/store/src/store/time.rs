@@ -92,9 +92,8 @@ impl Store {
     /// Like [`newest_store_time`](Self::newest_store_time), for the bytes of its record.
     pub fn newest_size(&self, topic: &str, queues: u32) -> Option<u32> {
         let (id, last) = self.newest(topic, queues)?;
-        let (queue, mut entries) = (told(self.queues.find(topic, id))?, Vec::with_capacity(1));
-        told(self.queues.entries(&queue, last, 1, BlockingMode::ForDisk, &mut entries))?;
-        entries.first().map(|entry| entry.size)
+        let queue = told(self.queues.find(topic, id))?;
+        told(self.queues.entry(&queue, last, BlockingMode::ForDisk))?.map(|entry| entry.size)
     }
 
     fn newest(&self, topic: &str, queues: u32) -> Option<(QueueId, u64)> {
@@ -115,11 +114,9 @@ impl Store {
         at: PhysicalOffset,
     ) -> DiskResult<QueueOffset> {
         let queue = self.queues.find(topic, queue_id)?;
-        let mut entries = Vec::with_capacity(1);
         let first_after = bisect(queue.min()..queue.max(), |index| {
-            entries.clear();
-            self.queues.entries(&queue, index, 1, BlockingMode::ForDisk, &mut entries)?;
-            Ok(entries.first().is_none_or(|entry| entry.physical_offset < at))
+            let entry = self.queues.entry(&queue, index, BlockingMode::ForDisk)?;
+            Ok(entry.is_none_or(|entry| entry.physical_offset < at))
         })?;
         Ok(QueueOffset(first_after))
     }
@@ -134,9 +131,9 @@ impl Store {
         from: QueueOffset,
     ) -> Option<PhysicalOffset> {
         let first = self.queues.find(topic, queue_id).and_then(|queue| {
-            let (from, mut entries) = (from.0.max(queue.min()), Vec::with_capacity(1));
-            self.queues.entries(&queue, from, 1, BlockingMode::ForDisk, &mut entries)?;
-            Ok(entries.first().map(|entry| entry.physical_offset))
+            let entry =
+                self.queues.entry(&queue, from.0.max(queue.min()), BlockingMode::ForDisk)?;
+            Ok(entry.map(|entry| entry.physical_offset))
         });
         match first {
             Err(cause) if cause.hides_content() => {
@@ -148,9 +145,8 @@ impl Store {
     }
 
     fn stored(&self, queue: &ConsumeQueue, index: u64) -> DiskResult<Option<Millis>> {
-        let mut entries = Vec::with_capacity(1);
-        self.queues.entries(queue, index, 1, BlockingMode::ForDisk, &mut entries)?;
-        let Some(entry) = entries.first() else { return Ok(None) };
+        let entry = self.queues.entry(queue, index, BlockingMode::ForDisk)?;
+        let Some(entry) = entry else { return Ok(None) };
         let mut bytes = Vec::new();
         let size = Some(entry.size as usize);
         if !is_found(self.log.record_at(entry.physical_offset.0, size, &mut bytes))? {

@@ -73,8 +73,7 @@ impl Store {
             self.queues.existing(record.topic(), id)?
         };
         let Some(queue) = queue.filter(|queue| index >= queue.min()) else { return Ok(false) };
-        let mut entries = Vec::new();
-        self.queues.entries(&queue, index, 1, wait, &mut entries)?;
-        Ok(entries.first().is_some_and(|entry| entry.physical_offset.0 == offset))
+        let entry = self.queues.entry(&queue, index, wait)?;
+        Ok(entry.is_some_and(|entry| entry.physical_offset.0 == offset))
     }
 }
