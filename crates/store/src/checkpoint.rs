@@ -79,12 +79,17 @@ impl Checkpoint {
         self.physic_timestamp.min(self.logics_timestamp).saturating_sub(Self::SAFETY_MARGIN_MS)
     }
 
+    /// Returns true if Java wrote the checkpoint last. Damage to Skua's own part looks the same.
+    pub(crate) fn is_javas(&self) -> bool {
+        self.own.is_none() && self.physic_timestamp > 0
+    }
+
     /// Deletes the checksums of the log and the bounds of the queues if Java has used the store since,
     /// because Java may have truncated the log.
     pub(crate) fn remove_stale_checksums(&self, disk: &dyn Disk, root: &Path) -> DiskResult<()> {
         let dir = root.join(crate::file_names::CHECKSUMS_FOLDER);
         // A missing or damaged checkpoint is no sign of Java.
-        if self.own.is_some() || self.physic_timestamp == 0 || disk.list(&dir)?.is_empty() {
+        if !self.is_javas() || disk.list(&dir)?.is_empty() {
             return Ok(());
         }
         let bytes = disk.read_whole(&CheckpointFile::new(root).path)?.unwrap_or_default();

@@ -24,11 +24,11 @@ use crate::damage::{self, DamageVerdict, InvalidOffset};
 use crate::disk::{BlockingMode, Disk, DiskError};
 use crate::dispatch::{DispatchStopReason, Dispatcher};
 use crate::error::{LogCorruption, OpenError, is_found};
-use crate::options::CorruptionPolicy;
-use crate::record_check::{CrcChecks, ValidationLevel};
+use crate::options::{CorruptionPolicy, StoreOptions};
+use crate::record_check::ValidationLevel;
 
 /// Result of recovery.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RecoveryResult {
     /// True if the last run did not end cleanly.
     pub was_killed: bool,
@@ -47,6 +47,7 @@ pub struct RecoveryResult {
 
 /// The parts of the store that recovery works on, and its options.
 pub(crate) struct Recovery<'a> {
+    pub options: &'a StoreOptions,
     pub log: &'a CommitLog,
     pub queues: &'a ConsumeQueues,
     pub dispatcher: &'a mut Dispatcher,
@@ -54,21 +55,9 @@ pub(crate) struct Recovery<'a> {
     pub checkpoint_file: &'a CheckpointFile,
     pub disk: &'a dyn Disk,
     pub last_run: LastShutdown,
-    /// Read the whole log, whatever the checkpoint says.
-    pub whole: bool,
-    /// The number of queues that are loaded. The entries of further queues wait in memory.
-    pub loads: usize,
-    pub checks: CrcChecks,
-    pub on_damage: CorruptionPolicy,
     /// In a group, the offset up to which the members have agreed: records after it are not
     /// dispatched. `None` outside of a group.
     pub confirmed: Option<u64>,
-    /// If the log is damaged at or after this offset, it is cut there.
-    pub void_from: Option<u64>,
-    /// See [`StoreOptions::has_all_writes`](crate::StoreOptions::has_all_writes).
-    pub has_all_writes: bool,
-    /// The log is cut at this offset.
-    pub ends_at: Option<u64>,
 }
 
 impl Recovery<'_> {
@@ -97,18 +86,10 @@ impl Recovery<'_> {
                 (own.flushed, own.dispatched) = (0, 0);
                 self.checkpoint_file.write(self.disk, self.checkpoint)?;
             }
-            let dispatched = 0;
-            return Ok(RecoveryResult {
-                was_killed,
-                from: 0,
-                end: 0,
-                dispatched,
-                records: 0,
-                cut: 0,
-            });
+            return Ok(RecoveryResult { was_killed, ..RecoveryResult::default() });
         };
         let files_end = last + log.file_size();
-        let files_end = match self.ends_at {
+        let files_end = match self.options.ends_at {
             Some(end) => {
                 let end = end.clamp(first, files_end);
                 self.forget_marks_after(end)?;
@@ -118,8 +99,8 @@ impl Recovery<'_> {
         };
         log.show_until(files_end);
 
-        let from = start(log, self.checkpoint, self.checks.crc)?.min(files_end);
-        let from = if self.whole || from == first || queues.is_empty()? {
+        let from = start(log, self.checkpoint, self.options.checks().crc)?.min(files_end);
+        let from = if self.options.read_whole_log || from == first || queues.is_empty()? {
             self.mark_queues_incomplete(first)?;
             first
         } else {
@@ -129,9 +110,8 @@ impl Recovery<'_> {
         let limit = self.confirmed.map_or(u64::MAX, |confirmed| confirmed.max(from));
         self.dispatcher.limit = limit;
         queues.note_gaps(from > first);
-        queues.defer_after(
-            (!self.whole && last_run != LastShutdown::DiskFailed).then_some(self.loads),
-        );
+        let defers = !self.options.read_whole_log && last_run != LastShutdown::DiskFailed;
+        queues.defer_after(defers.then_some(self.options.flush.few_queues));
         let mut scan = self.scan(from, files_end)?;
         // A deletion has destroyed queues. If its record is cut, their messages count again.
         while queues.has_gap() || queues.forget_deleted_after(self.dispatcher.position) {
@@ -215,7 +195,7 @@ impl Recovery<'_> {
             // After a clean end at our own offset, nothing follows.
             let own = self.checkpoint.own;
             scan.is_clean = self.last_run == LastShutdown::Closed
-                && self.ends_at.is_none()
+                && self.options.ends_at.is_none()
                 && scan.records == 0
                 && own.is_some_and(|marks| marks.dispatched == end && marks.flushed == end);
             if scan.is_clean || !self.continues_after(&mut scan, end, from)? {
@@ -227,7 +207,7 @@ impl Recovery<'_> {
     /// Reads up to the first offset without a valid record.
     fn scan_to_break(&mut self, scan: &mut RecoveryScan, files_end: u64) -> Result<(), OpenError> {
         loop {
-            let trust = ValidationLevel::Check(self.checks);
+            let trust = ValidationLevel::Check(self.options.checks());
             let (log, queues) = (self.log, self.queues);
             let round = self.dispatcher.round(
                 log,
@@ -273,7 +253,7 @@ impl Recovery<'_> {
         end: u64,
         from: u64,
     ) -> Result<bool, OpenError> {
-        if self.ends_at.is_some_and(|at| end >= at) {
+        if self.options.ends_at.is_some_and(|at| end >= at) {
             scan.what = "everything after the requested end of the commit log";
             return Ok(false);
         }
@@ -281,11 +261,11 @@ impl Recovery<'_> {
         if end == from && self.checkpoint.own.is_some_and(|marks| marks.dispatched == from) {
             last_timestamp = Millis(self.checkpoint.logics_timestamp as i64);
         }
-        if self.void_from.is_some_and(|from| end >= from) {
+        if self.options.void_from.is_some_and(|from| end >= from) {
             scan.what = "everything after the last entry of the group in the commit log";
             return Ok(false);
         }
-        let (reason, has_all_writes) = (&*scan.reason, self.has_all_writes);
+        let (reason, has_all_writes) = (&*scan.reason, self.options.has_all_writes);
         let at = InvalidOffset { end, last_timestamp, reason, has_all_writes };
         let damage = match damage::judge(self.log, &at, self.checkpoint, self.last_run)? {
             DamageVerdict::Tail { lost_sectors } => {
@@ -301,7 +281,7 @@ impl Recovery<'_> {
         if self.take_from_copy(&damage)? {
             return Ok(true);
         }
-        match (self.on_damage, damage.next) {
+        match (self.options.on_damage, damage.next) {
             (CorruptionPolicy::Stop, _) => Err(damage.into()),
             (CorruptionPolicy::Bridge, Some(next)) => {
                 let bytes = next.0 - end;
@@ -310,7 +290,7 @@ impl Recovery<'_> {
                     bytes,
                     "damaged bytes in the commit log are replaced by an empty record"
                 );
-                bridge(self.log, end, next.0, last_timestamp, self.checks.seal)?;
+                bridge(self.log, end, next.0, last_timestamp, self.options.checks().seal)?;
                 Ok(true)
             }
             (CorruptionPolicy::Cut | CorruptionPolicy::Bridge, _) => {

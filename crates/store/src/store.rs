@@ -228,9 +228,10 @@ impl Store {
         let mut dispatcher =
             Dispatcher::new(options.delay_levels.clone(), options.multi_dispatch, bits);
         // Java may have shown its readers the whole log.
-        let is_javas = checkpoint.own.is_none() && checkpoint.physic_timestamp > 0;
-        let confirmed = options.confirmed.filter(|_| !(options.is_controlled && is_javas));
+        let confirmed =
+            options.confirmed.filter(|_| !(options.is_controlled && checkpoint.is_javas()));
         let recovery = Recovery {
+            options: &options,
             log: &log,
             queues: &queues,
             dispatcher: &mut dispatcher,
@@ -242,14 +243,7 @@ impl Store {
                 LastShutdown::Killed if options.read_whole_log => LastShutdown::Closed,
                 other => other,
             },
-            whole: options.read_whole_log,
-            loads: options.flush.few_queues,
-            checks: options.checks(),
-            on_damage: options.on_damage,
             confirmed,
-            void_from: options.void_from,
-            has_all_writes: options.has_all_writes,
-            ends_at: options.ends_at,
         };
         let recovered = recovery.run().inspect_err(|error| {
             let is_damage = matches!(error, OpenError::Damaged(_)) || error.waits_for_copy();

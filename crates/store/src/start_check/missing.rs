@@ -53,8 +53,7 @@ impl<'a> CommitLogListing<'a> {
     ) -> DiskResult<Self> {
         // Read these before the list, because the log of a running broker grows.
         let checkpoint = CheckpointFile::new(&options.root).read(disk)?;
-        let is_javas = checkpoint.own.is_none() && checkpoint.physic_timestamp > 0;
-        let extent = LogExtent::read(disk, &options.root)?.filter(|_| !is_javas);
+        let extent = LogExtent::read(disk, &options.root)?.filter(|_| !checkpoint.is_javas());
         let has_size = |len: u64| options.commit_log_file_size.resolve(Some(len)) == len;
         let checksummed_end = summed_files(disk, &options.root)?.pop();
         Ok(Self {
@@ -108,7 +107,7 @@ impl<'a> CommitLogListing<'a> {
     /// empty mount point leaves such a file there.
     fn is_blank(&self, files: &[ListedLogFile<'_>]) -> DiskResult<bool> {
         let [ListedLogFile { path, base: 0, .. }] = files else { return Ok(false) };
-        let had_messages = self.flushed() > 0 || self.is_javas();
+        let had_messages = self.flushed() > 0 || self.checkpoint.is_javas();
         if !had_messages || self.can_heal || self.is_of_member {
             return Ok(false);
         }
@@ -222,7 +221,7 @@ impl<'a> CommitLogListing<'a> {
                     forget(&names[..1 + usize::from(extent.is_some())])
                 ),
             )
-        } else if is_away && self.is_javas() && self.is_full(last)? {
+        } else if is_away && self.checkpoint.is_javas() && self.is_full(last)? {
             (last.end, format!("{}. {SET_ASIDE_ADVICE}", forget(&["checkpoint"])))
         } else {
             return Ok(None);
@@ -277,10 +276,6 @@ impl<'a> CommitLogListing<'a> {
 
     fn has_size(&self, file: &ListedLogFile<'_>, len: u64) -> bool {
         file.end - file.base == self.options.commit_log_file_size.resolve(Some(len))
-    }
-
-    fn is_javas(&self) -> bool {
-        self.checkpoint.own.is_none() && self.checkpoint.physic_timestamp > 0
     }
 
     /// Java's checkpoint has no offsets. But Java ends a file only to write into the next one.
