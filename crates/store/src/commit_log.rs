@@ -34,7 +34,6 @@ use skua_protocol::sync::{lock, read_lock, write_lock};
 use skua_protocol::{Millis, PhysicalOffset};
 
 pub(crate) use self::abort_file::AbortFile;
-use self::abort_file::TruncateError;
 use crate::disk::{
     DirectoryEntry, Disk, DiskError, DiskFile, DiskResult, FileAllocation, WriteMethod,
 };
@@ -65,7 +64,6 @@ pub(crate) const END_OF_FILE_LEN: u64 = 8;
 const LOG_OWNER_ID: u64 = 0;
 
 /// The commit log. `tail` is the append lock; all other fields are read without it.
-#[derive(Debug)]
 pub(crate) struct CommitLog {
     disk: Arc<dyn Disk>,
     root: PathBuf,
@@ -103,8 +101,8 @@ pub(crate) struct CommitLog {
     gathered_from: AtomicU64,
     /// Store time of the last record, or a later time if that record was copied or recovered.
     last_timestamp: AtomicU64,
-    clock: OnceLock<append::Clock>,
-    refusing: AtomicBool,
+    /// Returns the current time.
+    clock: OnceLock<Box<dyn Fn() -> Millis + Send + Sync>>,
     failure: OnceLock<FatalStoreError>,
     pub(crate) abort_file: AbortFile,
     window_wanted: AtomicBool,
@@ -142,7 +140,7 @@ impl CommitLog {
         if folders.is_empty() {
             return Err(OpenError::NoWritableFolder);
         }
-        let file_size = log_file_size(options, &*disk, &folders.list(&*disk, base_of)?)?;
+        let file_size = log_file_size(options, &*disk, &folders.list(&*disk)?)?;
         let log = Self {
             checksums: ChecksumFiles::open(
                 Arc::clone(&disk),
@@ -182,7 +180,6 @@ impl CommitLog {
             gathered_from: AtomicU64::new(u64::MAX),
             last_timestamp: AtomicU64::new(0),
             clock: OnceLock::new(),
-            refusing: AtomicBool::new(false),
             failure: OnceLock::new(),
             window_wanted: AtomicBool::new(false),
             read_ahead: AtomicBool::new(true),
@@ -199,7 +196,7 @@ impl CommitLog {
     /// Returns the first offsets of the files. Fails if a file is missing or has a wrong length.
     fn find_files(&self) -> Result<Vec<u64>, OpenError> {
         let (disk, folders, file_size) = (&self.disk, &self.folders, self.file_size);
-        let listed = folders.list(&**disk, base_of)?;
+        let listed = folders.list(&**disk)?;
         let files = check_log_files(&listed, file_size)?;
         for (path, entry) in listed.iter().skip(files.len()) {
             disk.remove(path)?;
@@ -265,13 +262,7 @@ impl CommitLog {
         range: std::ops::Range<u64>,
         how: FileAllocation,
     ) -> DiskResult<()> {
-        self.abort_file.cut(file, range, how).map_err(|error| match error {
-            TruncateError::Temporary(cause) => cause,
-            TruncateError::Failed(cause) => {
-                self.fail(cause.clone());
-                cause
-            }
-        })
+        self.abort_file.cut(file, range, how, |cause| drop(self.fail(cause.clone())))
     }
 
     pub(crate) fn appended(&self) -> u64 {
@@ -399,7 +390,6 @@ impl CommitLog {
             skua_coverage::error!(%cause, "no more writes; restart the broker when the disk works again");
             FatalStoreError(Arc::new(cause))
         });
-        self.refusing.store(true, Ordering::SeqCst);
         failure.clone()
     }
 
@@ -424,12 +414,9 @@ impl CommitLog {
         lock(&self.tail).epoch.is_none()
     }
 
-    /// Refuses all further appends; returns the end of the log.
-    pub(crate) fn close(&self) -> u64 {
-        let mut tail = lock(&self.tail);
-        tail.closed = true;
-        self.refusing.store(true, Ordering::SeqCst);
-        tail.end
+    /// Refuses all further appends.
+    pub(crate) fn close(&self) {
+        lock(&self.tail).closed = true;
     }
 
     /// Overwrites the bytes at `at`, durably. Only for damaged bytes, because readers may be
@@ -482,7 +469,7 @@ pub(crate) fn log_file_size(
 
 /// Returns false if a file of the log is missing or has a wrong length.
 pub(crate) fn has_whole_files(options: &StoreOptions, disk: &dyn Disk) -> Result<bool, OpenError> {
-    let listed = CommitLogFolders::new(options).list(disk, base_of)?;
+    let listed = CommitLogFolders::new(options).list(disk)?;
     Ok(check_log_files(&listed, log_file_size(options, disk, &listed)?).is_ok())
 }
 

@@ -199,7 +199,7 @@ pub struct LogFile {
 
 /// Lists the files of the log, sorted by their first offset.
 pub(crate) fn log_files(disk: &dyn Disk, options: &StoreOptions) -> DiskResult<Vec<LogFile>> {
-    let listed = CommitLogFolders::new(options).list(disk, base_of)?;
+    let listed = CommitLogFolders::new(options).list(disk)?;
     let mut files: Vec<_> = listed
         .into_iter()
         .map(|(path, entry)| LogFile { path, base: base_of(&entry.name), len: entry.len })

@@ -23,14 +23,6 @@ pub(crate) struct AbortFile {
     failed_cut: Mutex<Option<DiskError>>,
 }
 
-/// Why a cut is not durable.
-pub(crate) enum TruncateError {
-    /// It may be tried again.
-    Temporary(DiskError),
-    /// Only the next start can finish it, so the store must stop.
-    Failed(DiskError),
-}
-
 impl AbortFile {
     pub(crate) fn new(disk: Arc<dyn Disk>, root: &Path) -> Self {
         Self { disk, root: root.to_owned(), failed_cut: Mutex::default() }
@@ -59,16 +51,18 @@ impl AbortFile {
         self.disk.sync_dir(&self.root)
     }
 
-    /// Fills `range` of `file` with zeros, durably.
+    /// Fills `range` of `file` with zeros, durably. Calls `stop` if only the next start can finish the
+    /// cut, because the store must stop then. After other errors the cut may be tried again.
     pub(crate) fn cut(
         &self,
         file: &dyn DiskFile,
         range: Range<u64>,
         how: FileAllocation,
-    ) -> Result<(), TruncateError> {
+        stop: impl FnOnce(&DiskError),
+    ) -> DiskResult<()> {
         let mut failed = lock(&self.failed_cut);
         if let Some(cause) = &*failed {
-            return Err(TruncateError::Failed(cause.clone()));
+            return Err(cause.clone());
         }
         let noted = match self.note(&self.encode(file.path(), &range, how)) {
             // A tool has no such file, and a cut must also work on a full disk.
@@ -76,10 +70,10 @@ impl AbortFile {
             noted => noted,
         };
         let cut = match noted.and_then(|()| file.zero(range, how)) {
-            Err(cause) if cause.is_temporary() => return Err(TruncateError::Temporary(cause)),
+            Err(cause) if cause.is_temporary() => return Err(cause),
             zeroed => zeroed.and_then(|()| file.sync()),
         };
-        cut.map_err(|cause| TruncateError::Failed(failed.insert(cause).clone()))?;
+        cut.inspect_err(|cause| *failed = Some(cause.clone())).inspect_err(stop)?;
         // A line that stays does no harm, because saving zeros changes no byte.
         let _ = self.note("");
         Ok(())

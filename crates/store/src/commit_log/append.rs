@@ -19,15 +19,6 @@ use crate::watermark::Epoch;
 /// at the clock.
 const TIMESTAMP_REORDER_MS_MAX: i64 = 100;
 
-/// Returns the current time.
-pub(super) struct Clock(Box<dyn Fn() -> Millis + Send + Sync>);
-
-impl std::fmt::Debug for Clock {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Clock")
-    }
-}
-
 /// Gives queue offsets to appends. The log calls this under its append lock, so that queue offsets
 /// grow in the order of the log.
 pub(crate) trait QueueOffsetAssigner {
@@ -64,15 +55,14 @@ pub(crate) struct ExpectedOffset<Q> {
 pub(crate) enum AppendResult {
     /// All records are in the log.
     At { store_timestamp: Millis, epoch: Epoch },
-    /// A queue was deleted in the meantime: look it up again. Nothing was appended.
-    QueueGone,
-    /// Another record has taken an expected queue offset. Nothing was appended.
-    QueueMoved,
+    /// A queue was deleted in the meantime, or another record has taken an expected queue offset.
+    /// Nothing was appended.
+    QueueChanged,
 }
 
 impl CommitLog {
     pub(crate) fn set_clock(&self, clock: Box<dyn Fn() -> Millis + Send + Sync>) {
-        let _ = self.clock.set(Clock(clock));
+        let _ = self.clock.set(clock);
     }
 
     /// Appends all parts of `buffer` as one contiguous piece of one file. Assigns a queue offset to
@@ -98,23 +88,23 @@ impl CommitLog {
         {
             let mut tail = lock(&self.tail);
             let tail = &mut *tail;
-            if self.refusing.load(Ordering::Relaxed) {
+            if tail.closed || self.failure.get().is_some() {
                 return Err(self.failure().map_or(AppendError::Closed, AppendError::Failed));
             }
             epoch = tail.epoch.ok_or(AppendError::Copy)?;
             if parts.iter().any(|part| part.queue.is_some_and(Q::is_deleted)) {
-                return Ok(AppendResult::QueueGone);
+                return Ok(AppendResult::QueueChanged);
             }
             let mut others = parts.iter().flat_map(|part| part.more);
             if others.any(|other| other.queue.is_deleted() || other.queue.next() != other.offset) {
-                return Ok(AppendResult::QueueMoved);
+                return Ok(AppendResult::QueueChanged);
             }
             let is_at = |part: &AppendPart<'_, Q>| {
                 let next = part.queue.map(Q::next);
                 part.expected.is_none_or(|expected| next.is_none_or(|next| next == expected))
             };
             if !parts.iter().all(is_at) {
-                return Ok(AppendResult::QueueMoved);
+                return Ok(AppendResult::QueueChanged);
             }
             let first = self.make_room(tail, len).map_err(|cause| self.no_room(cause))?;
 
@@ -150,7 +140,7 @@ impl CommitLog {
         let last = Millis(self.last_timestamp.load(Ordering::Relaxed) as i64);
         let timestamp = match self.clock.get() {
             // A record without a store time is invalid.
-            Some(Clock(read)) if last.since(now) > TIMESTAMP_REORDER_MS_MAX => {
+            Some(read) if last.since(now) > TIMESTAMP_REORDER_MS_MAX => {
                 read().min(last).max(Millis(1))
             }
             _ => last.max(now),

@@ -308,7 +308,7 @@ impl CommitLog {
             return Ok(());
         }
         let mut found = Vec::new();
-        for (path, listed) in self.folders.list(&*self.disk, super::base_of)? {
+        for (path, listed) in self.folders.list(&*self.disk)? {
             let Some(base) = super::base_of(&listed.name) else { continue };
             found.push(base);
             if listed.len < self.file_size && (listed.len > 0 || base < self.checksummed_end()) {

@@ -11,6 +11,7 @@ use std::sync::RwLock;
 use skua_protocol::sync::{read_lock, write_lock};
 
 use crate::disk::{DirectoryEntry, Disk, DiskResult};
+use crate::file_names::base_of;
 use crate::options::StoreOptions;
 
 /// All folders of the commit log, and which file is in which.
@@ -58,11 +59,7 @@ impl CommitLogFolders {
     }
 
     /// Lists the files of all folders by name, and remembers the folder of each.
-    pub(crate) fn list(
-        &self,
-        disk: &dyn Disk,
-        base_of: impl Fn(&str) -> Option<u64>,
-    ) -> DiskResult<Vec<(PathBuf, DirectoryEntry)>> {
+    pub(crate) fn list(&self, disk: &dyn Disk) -> DiskResult<Vec<(PathBuf, DirectoryEntry)>> {
         let mut listed = Vec::new();
         for (nth, dir) in self.all.iter().enumerate() {
             for entry in disk.list(dir)?.into_iter().filter(|entry| !entry.is_dir) {
@@ -117,15 +114,9 @@ impl CommitLogFolders {
         *write_lock(&self.full) = full;
     }
 
-    /// Syncs all folders.
+    /// Syncs all folders that exist.
     pub(crate) fn sync(&self, disk: &dyn Disk) -> DiskResult<()> {
-        for dir in &self.all {
-            match disk.sync_dir(dir) {
-                Err(cause) if cause.is_not_found() => {}
-                synced => synced?,
-            }
-        }
-        Ok(())
+        self.all.iter().try_for_each(|dir| disk.sync_deletions(dir))
     }
 
     fn elsewhere(&self) -> std::sync::RwLockWriteGuard<'_, HashMap<u64, usize>> {

@@ -23,7 +23,7 @@ impl CommitLog {
         {
             let mut tail = lock(&self.tail);
             let tail = &mut *tail;
-            if self.refusing.load(Ordering::Relaxed) {
+            if tail.closed || self.failure.get().is_some() {
                 return Err(self.failure().map_or(ReplicateError::Closed, ReplicateError::Failed));
             }
             if tail.epoch.is_some() {

@@ -58,17 +58,9 @@ struct NeededRepairs {
 /// Gets the topic, the id and the end of a queue that was loaded.
 pub type QueueLoadCallback = Box<dyn Fn(&str, QueueId, QueueOffset) + Send + Sync>;
 
-pub(super) struct LoadListener(QueueLoadCallback);
-
-impl std::fmt::Debug for LoadListener {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("LoadListener")
-    }
-}
-
 impl ConsumeQueues {
     pub(crate) fn on_load(&self, tell: QueueLoadCallback) {
-        let _ = self.on_load.set(LoadListener(tell));
+        let _ = self.on_load.set(tell);
     }
 
     /// Finds where the queue begins and ends, unless this is known.
@@ -88,7 +80,7 @@ impl ConsumeQueues {
             self.load_entries(queue, deferred.as_deref())?;
         }
         *deferred = None;
-        if let Some(LoadListener(tell)) = self.on_load.get() {
+        if let Some(tell) = self.on_load.get() {
             tell(&queue.topic, queue.id, QueueOffset(queue.max()));
         }
         queue.set_loaded(true);

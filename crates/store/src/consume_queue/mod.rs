@@ -75,7 +75,6 @@ fn position(queues: &[Arc<ConsumeQueue>], id: QueueId) -> Result<usize, usize> {
 }
 
 /// All queues of the store.
-#[derive(Debug)]
 pub(crate) struct ConsumeQueues {
     disk: Arc<dyn Disk>,
     log: Arc<CommitLog>,
@@ -118,7 +117,7 @@ pub(crate) struct ConsumeQueues {
     bounds: bounds::QueueBoundsCache,
     names: names::TopicNames,
     deferral: Mutex<deferred::DeferredQueues>,
-    on_load: std::sync::OnceLock<load::LoadListener>,
+    on_load: std::sync::OnceLock<QueueLoadCallback>,
     /// Queues with entries that are not durable.
     dirty: Mutex<Vec<Arc<ConsumeQueue>>>,
     /// The number of entries since the last flush. Most of them may be only in memory.

@@ -62,7 +62,7 @@ impl<'a> CommitLogListing<'a> {
             folders,
             checkpoint,
             extent,
-            listed: folders.list(disk, base_of)?,
+            listed: folders.list(disk)?,
             can_heal: checksummed_end.is_some_and(|file| has_size(file.end - file.start)),
             is_of_member: !disk.list(&options.root.join("raft"))?.is_empty(),
         })

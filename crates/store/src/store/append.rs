@@ -218,7 +218,7 @@ impl Store {
             let mut offsets = Vec::with_capacity(parts.len());
             let assigned = |physical, queue| offsets.push((physical, queue));
             match self.log.append(buffer, &parts, now, assigned)? {
-                AppendResult::QueueGone | AppendResult::QueueMoved => {}
+                AppendResult::QueueChanged => {}
                 AppendResult::At { store_timestamp, epoch } => {
                     let stamp = (store_timestamp, epoch);
                     for ((physical_offset, queue_offset), part) in offsets.into_iter().zip(&parts) {
@@ -291,8 +291,8 @@ impl Store {
             let mut offsets = (PhysicalOffset(0), QueueOffset(0));
             let assigned = |physical, queue| offsets = (physical, queue);
             match self.log.append(buffer, std::slice::from_ref(&part), now, assigned)? {
-                AppendResult::QueueGone if more.is_empty() && expected.is_none() => {}
-                AppendResult::QueueGone | AppendResult::QueueMoved => return Ok(true),
+                AppendResult::QueueChanged if more.is_empty() && expected.is_none() => {}
+                AppendResult::QueueChanged => return Ok(true),
                 AppendResult::At { store_timestamp, epoch } => {
                     stored(receipt(offsets.0, offsets.1, &part, (store_timestamp, epoch)));
                     return Ok(false);

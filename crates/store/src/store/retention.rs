@@ -1,7 +1,6 @@
 //! Deletes expired files on the files thread.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
@@ -96,12 +95,6 @@ pub(crate) struct Retention {
     is_search_asked: AtomicBool,
     /// Locked while files are deleted, so only the files thread uses it.
     progress: Mutex<RetentionProgress>,
-}
-
-impl fmt::Debug for Retention {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Retention").field("rules", &self.rules).finish_non_exhaustive()
-    }
 }
 
 /// Progress of the files thread.
