@@ -33,7 +33,7 @@ impl KeyIndex {
             let min = log.min();
             self.delete_expired(&mut state, min)?;
             if state.position < min {
-                (state.position, state.keys_done, state.skips_first) = (min, 0, false);
+                (state.position, state.keys_done) = (min, 0);
             }
             state.position
         };
@@ -77,7 +77,7 @@ impl KeyIndex {
                 }
                 ScanStep::More { .. } => {}
                 ScanStep::File => {
-                    (state.position, state.keys_done, state.skips_first) = (file_end, 0, false);
+                    (state.position, state.keys_done) = (file_end, 0);
                 }
             }
             return Ok(state.position - start);
@@ -105,7 +105,7 @@ impl KeyIndex {
                         self.take(state, &record, now)?;
                     }
                     state.position += size as u64;
-                    (state.keys_done, state.skips_first) = (0, false);
+                    state.keys_done = 0;
                 }
                 Err(RecordError::Truncated { size, .. })
                     if rest[4..8] != record::MAGIC_END_OF_FILE.to_be_bytes()
@@ -125,9 +125,6 @@ impl KeyIndex {
 
     /// Adds all keys of the record at the current position.
     fn take(&self, state: &mut IndexState, record: &Record<'_>, now: Millis) -> DiskResult<()> {
-        if state.skips_first {
-            return Ok(());
-        }
         let time = u64::try_from(record.store_timestamp().0).unwrap_or(0);
         for hash in hashes_to_index(record, KeyProperties::of(record)).skip(state.keys_done) {
             self.put(state, hash, state.position, time, now)?;
@@ -147,17 +144,14 @@ impl KeyIndex {
         for record in keys.records() {
             let offset = record[0].offset;
             if offset > state.position {
-                (state.position, state.keys_done, state.skips_first) = (offset, 0, false);
-            }
-            if state.skips_first {
-                continue;
+                (state.position, state.keys_done) = (offset, 0);
             }
             for key in record.iter().skip(state.keys_done) {
                 self.put(state, key.hash, offset, key.time, now)?;
                 state.keys_done += 1;
             }
         }
-        (state.position, state.keys_done, state.skips_first) = (keys.stretch_end(), 0, false);
+        (state.position, state.keys_done) = (keys.stretch_end(), 0);
         Ok(())
     }
 

@@ -1,22 +1,11 @@
 //! Decides at a start which index files are valid, and from where to continue indexing.
 
 use super::layout::{HEADER_LEN, IndexFileHeader, IndexLayout, name_of};
-use super::{KeyIndexFile, path_of};
+use super::{ALL_KEYS, IndexState, KeyIndexFile, path_of};
 use crate::checkpoint::LastShutdown;
 use crate::checkpoint::{Checkpoint, IndexCheckpoint};
 use crate::disk::{Disk, DiskResult};
 use std::path::Path;
-
-pub(super) struct LoadedIndex {
-    /// From the oldest to the newest.
-    pub files: Vec<KeyIndexFile>,
-    /// All records before this offset are indexed.
-    pub position: u64,
-    /// The record at `position` is indexed too.
-    pub skips_first: bool,
-    /// The highest file name in use.
-    pub last_name: u64,
-}
 
 /// Checks the files and deletes those that may be wrong. Their messages are indexed again.
 ///
@@ -30,7 +19,7 @@ pub(super) fn load(
     checkpoint: &Checkpoint,
     last_run: LastShutdown,
     log: std::ops::Range<u64>,
-) -> DiskResult<LoadedIndex> {
+) -> DiskResult<IndexState> {
     let mark = checkpoint.own.map(|own| own.index).unwrap_or_default();
     let mut files = Vec::new();
     let mut last_name = 0;
@@ -80,7 +69,7 @@ pub(super) fn load(
         disk.remove(&path_of(dir, last.name))?;
         files.pop();
     }
-    let (position, skips_first) = match files.last() {
+    let (position, is_record_done) = match files.last() {
         Some(last) if last.header.fingerprint() == mark.header => (mark.position, false),
         // If a Java broker was killed, other keys of the last message may have been in a deleted
         // file.
@@ -90,7 +79,7 @@ pub(super) fn load(
         None => (again, false),
     };
     let is_in_log = log.contains(&position) || position == log.end;
-    let skips_first = skips_first && is_in_log;
+    let keys_done = if is_record_done && is_in_log { ALL_KEYS } else { 0 };
     let position = if is_in_log { position } else { log.start };
-    Ok(LoadedIndex { files, position, skips_first, last_name })
+    Ok(IndexState { files, position, keys_done, last_name, ..IndexState::default() })
 }

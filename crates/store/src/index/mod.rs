@@ -43,6 +43,8 @@ const INDEX_OWNER_ID: u64 = u64::MAX;
 /// Entries collected before they are written: about 2 MB. With this many, updating the slot table
 /// costs little per entry.
 const BATCH_ENTRIES: usize = 64 * 1024;
+/// The value of `IndexState::keys_done` if the whole record is indexed.
+const ALL_KEYS: usize = usize::MAX;
 
 /// All index files of a store.
 #[derive(Debug)]
@@ -67,7 +69,7 @@ struct IndexingBuffers {
     keys: PendingIndexKeys,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct IndexState {
     /// From the oldest to the newest. Only the newest gets new entries.
     files: Vec<KeyIndexFile>,
@@ -76,10 +78,8 @@ struct IndexState {
     /// All records before this offset are indexed.
     position: u64,
     /// Number of keys of the record at `position` that are already indexed, because the next file
-    /// could not be created.
+    /// could not be created; or [`ALL_KEYS`].
     keys_done: usize,
-    /// The record at `position` is indexed too.
-    skips_first: bool,
     /// The highest file name in use.
     last_name: u64,
     /// A file was created since the folder was last synced.
@@ -124,16 +124,7 @@ impl KeyIndex {
         index.check()?;
         let dir = options.root.join("index");
         let layout = IndexLayout { slots: index.hash_slots, entries: index.entries };
-        let loaded = load::load(&*disk, &dir, layout, checkpoint, last_run, log)?;
-        let state = IndexState {
-            files: loaded.files,
-            batch: IndexBatch::default(),
-            position: loaded.position,
-            keys_done: 0,
-            skips_first: loaded.skips_first,
-            last_name: loaded.last_name,
-            has_new_file: false,
-        };
+        let state = load::load(&*disk, &dir, layout, checkpoint, last_run, log)?;
         let (following, state, handed) = (Mutex::default(), Mutex::new(state), Mutex::default());
         Ok(Self { disk, handles, dir, layout, following, state, handed })
     }
