@@ -36,13 +36,13 @@ pub(crate) enum LastShutdown {
 
 /// Content of the checkpoint file. Times are milliseconds since 1970, 0 for never.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Checkpoint {
+pub struct Checkpoint {
     pub physic_timestamp: u64,
     pub logics_timestamp: u64,
     pub index_timestamp: u64,
     pub master_flushed_offset: u64,
     pub confirm_offset: u64,
-    pub own: Option<DurableOffsets>,
+    pub(crate) own: Option<DurableOffsets>,
 }
 
 /// Skua's own part: offsets of the log before which data is durable.

@@ -65,15 +65,6 @@ impl LogChunkReader {
     }
 }
 
-/// Passes everything in the file that begins at `base` to `visit`, as if it were the last file.
-pub(crate) fn walk_one_file(
-    file: Arc<dyn DiskFile>,
-    base: u64,
-    visit: &mut dyn FnMut(u64, LogScanItem<'_>) -> ControlFlow<()>,
-) -> DiskResult<()> {
-    walk_file(&mut LogChunkReader::new(file), base, 0, &|| Ok(false), visit).map(drop)
-}
-
 /// Passes the record at position `at` of a file to `with`. The file begins at offset `base`.
 pub(crate) fn record_in<T>(
     pieces: &mut LogChunkReader,
@@ -102,7 +93,7 @@ fn whole(bytes: &[u8], offset: u64) -> Result<Record<'_>, String> {
     Ok(record)
 }
 
-pub(crate) fn walk_file(
+fn walk_file(
     pieces: &mut LogChunkReader,
     base: u64,
     start: u64,

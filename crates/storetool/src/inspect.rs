@@ -119,9 +119,9 @@ fn overview(
         closed: !directory.is_in_use_or_killed()?,
         commit_log: log(directory)?,
         checkpoint: CheckpointSummary {
-            log: checkpoint.log,
-            queues: checkpoint.queues,
-            index: checkpoint.index,
+            log: checkpoint.physic_timestamp,
+            queues: checkpoint.logics_timestamp,
+            index: checkpoint.index_timestamp,
         },
         index: index.collect(),
         tables: tables

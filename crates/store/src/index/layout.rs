@@ -39,13 +39,15 @@ impl IndexLayout {
     }
 }
 
+/// The header of an index file. Times are store times in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct IndexFileHeader {
+pub struct IndexFileHeader {
     pub first_time: u64,
     pub last_time: u64,
     pub first_offset: u64,
     pub last_offset: u64,
     pub used_slots: u32,
+    /// Number of entries, including the first one, which is never used.
     pub count: u32,
 }
 

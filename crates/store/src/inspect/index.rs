@@ -15,29 +15,9 @@ pub struct IndexFile {
     pub path: PathBuf,
     pub len: u64,
     /// `None` if the file is too short for a header.
-    pub header: Option<IndexHeader>,
+    pub header: Option<IndexFileHeader>,
     /// True if the file's length matches the configured `maxHashSlotNum` and `maxIndexNum`.
     pub fits: bool,
-}
-
-/// The header of an index file. Times are store times in milliseconds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct IndexHeader {
-    pub first_time: u64,
-    pub last_time: u64,
-    pub first_offset: u64,
-    pub last_offset: u64,
-    pub used_slots: u32,
-    /// Number of entries, including the first one, which is never used.
-    pub count: u32,
-}
-
-impl From<IndexFileHeader> for IndexHeader {
-    fn from(header: IndexFileHeader) -> Self {
-        let IndexFileHeader { first_time, last_time, first_offset, last_offset, used_slots, count } =
-            header;
-        Self { first_time, last_time, first_offset, last_offset, used_slots, count }
-    }
 }
 
 impl StoreDirectory {
@@ -59,7 +39,7 @@ impl StoreDirectory {
             let mut bytes = [0; HEADER_LEN];
             let header = if entry.len >= HEADER_LEN as u64 {
                 self.disk.open_read(&path)?.read_at(&mut bytes, 0)?;
-                Some(IndexFileHeader::decode(&bytes).into())
+                Some(IndexFileHeader::decode(&bytes))
             } else {
                 None
             };

@@ -15,14 +15,16 @@ mod verify;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+pub use crate::checkpoint::Checkpoint;
 pub use crate::file_walk::{LogFile, LogScanItem};
+pub use crate::index::layout::IndexFileHeader;
 pub use dledger::{DLedger, DLedgerEnd, DLedgerEntry, DLedgerError, OffsetTranslation};
-pub use index::{IndexFile, IndexHeader};
+pub use index::IndexFile;
 pub use log::LogReader;
 pub use queue::{QueueEntry, QueueFiles};
 pub use verify::{Finding, Severity, VerifySummary};
 
-use crate::checkpoint::{Checkpoint, CheckpointFile};
+use crate::checkpoint::CheckpointFile;
 use crate::disk::{Disk, DiskResult};
 use crate::file_walk::{LogChunkReader, log_files};
 use crate::options::StoreOptions;
@@ -34,17 +36,6 @@ pub struct StoreDirectory {
     disk: Arc<dyn Disk>,
     options: StoreOptions,
     log: Vec<LogFile>,
-}
-
-/// Content of the checkpoint file. Times are milliseconds since 1970, 0 for never.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct CheckpointTimes {
-    pub log: u64,
-    pub queues: u64,
-    pub index: u64,
-    /// The queue entries of all records before this offset are durable. Only in checkpoints of
-    /// Skua.
-    pub dispatched: Option<u64>,
 }
 
 /// A file of `config/`.
@@ -77,17 +68,7 @@ impl StoreDirectory {
         Ok(self.disk.read_whole(&self.options.root.join("abort"))?.is_some())
     }
 
-    pub fn checkpoint(&self) -> DiskResult<CheckpointTimes> {
-        let read = self.read_checkpoint()?;
-        Ok(CheckpointTimes {
-            log: read.physic_timestamp,
-            queues: read.logics_timestamp,
-            index: read.index_timestamp,
-            dispatched: read.own.map(|own| own.dispatched),
-        })
-    }
-
-    fn read_checkpoint(&self) -> DiskResult<Checkpoint> {
+    pub fn checkpoint(&self) -> DiskResult<Checkpoint> {
         CheckpointFile::new(&self.options.root).read(&*self.disk)
     }
 

@@ -1,13 +1,13 @@
-//! A disk that refuses all writes.
+//! A disk that refuses all writes. It opens files for reading only, so the kernel refuses writes to
+//! them.
 
 use std::io;
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::disk::{
     DirectoryEntry, Disk, DiskError, DiskFile, DiskLock, DiskResult, DiskSpace, FileAllocation,
-    FileSystem, WindowWriter, WriteMethod,
+    FileSystem,
 };
 
 #[derive(Debug)]
@@ -19,11 +19,7 @@ fn refused<T>(call: &'static str, path: &Path) -> DiskResult<T> {
 
 impl Disk for ReadOnlyDisk {
     fn open(&self, path: &Path) -> DiskResult<Arc<dyn DiskFile>> {
-        Ok(Arc::new(ReadOnlyFile(self.0.open_read(path)?)))
-    }
-
-    fn open_read(&self, path: &Path) -> DiskResult<Arc<dyn DiskFile>> {
-        self.open(path)
+        self.0.open_read(path)
     }
 
     fn create(&self, path: &Path, _: u64, _: FileAllocation) -> DiskResult<Arc<dyn DiskFile>> {
@@ -76,54 +72,5 @@ impl Disk for ReadOnlyDisk {
 
     fn lock(&self, path: &Path) -> DiskResult<Option<Box<dyn DiskLock>>> {
         refused("lock", path)
-    }
-}
-
-#[derive(Debug)]
-struct ReadOnlyFile(Arc<dyn DiskFile>);
-
-impl DiskFile for ReadOnlyFile {
-    fn path(&self) -> &Path {
-        self.0.path()
-    }
-
-    fn len(&self) -> u64 {
-        self.0.len()
-    }
-
-    fn set_len(&self, _: u64) -> DiskResult<()> {
-        refused("set the length of", self.path())
-    }
-
-    fn read_at(&self, into: &mut [u8], offset: u64) -> DiskResult<()> {
-        self.0.read_at(into, offset)
-    }
-
-    fn read_cached(&self, into: &mut [u8], offset: u64) -> DiskResult<()> {
-        self.0.read_cached(into, offset)
-    }
-
-    fn will_need(&self, range: Range<u64>) {
-        self.0.will_need(range);
-    }
-
-    fn write_at(&self, _: &[u8], _: u64) -> DiskResult<()> {
-        refused("write", self.path())
-    }
-
-    fn data(&self, from: u64) -> DiskResult<Vec<Range<u64>>> {
-        self.0.data(from)
-    }
-
-    fn zero(&self, _: Range<u64>, _: FileAllocation) -> DiskResult<()> {
-        refused("zero", self.path())
-    }
-
-    fn window(&self, _: Range<u64>, _: usize, _: WriteMethod) -> DiskResult<WindowWriter> {
-        refused("map a window of", self.path())
-    }
-
-    fn sync(&self) -> DiskResult<()> {
-        refused("sync", self.path())
     }
 }

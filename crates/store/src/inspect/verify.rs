@@ -95,7 +95,7 @@ impl StoreDirectory {
             done: VerifySummary::default(),
             queues,
             blocks: HashMap::new(),
-            checkpoint: self.read_checkpoint()?,
+            checkpoint: self.checkpoint()?,
             was_closed: !self.is_in_use_or_killed()?,
             log_end: self.log_start(),
         };

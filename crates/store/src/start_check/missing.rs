@@ -14,7 +14,7 @@ use crate::consume_queue::found_file_size;
 use crate::disk::{DirectoryEntry, Disk, DiskFile, DiskResult};
 use crate::error::StartupBlocker;
 use crate::file_names::base_of;
-use crate::file_walk::{LogScanItem, walk_one_file};
+use crate::file_walk::{LogFile, LogScanItem, walk_log};
 use crate::options::StoreOptions;
 use crate::timer::TimerCheckpoint;
 
@@ -281,7 +281,8 @@ impl<'a> CommitLogListing<'a> {
     /// Java's checkpoint has no offsets. But Java ends a file only to write into the next one.
     fn is_full(&self, file: &ListedLogFile<'_>) -> DiskResult<bool> {
         let mut is_full = false;
-        walk_one_file(self.disk.open_read(file.path)?, file.base, &mut |_, piece| {
+        let (path, base, len) = (file.path.to_owned(), Some(file.base), file.end - file.base);
+        walk_log(self.disk, &[LogFile { path, base, len }], file.base, &mut |_, piece| {
             is_full = matches!(piece, LogScanItem::EndOfFile);
             ControlFlow::Continue(())
         })?;

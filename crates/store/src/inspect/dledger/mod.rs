@@ -202,14 +202,18 @@ impl DLedger {
             while at < self.file_size {
                 let room = self.file_size - at;
                 let position = data.base + at;
-                let found = decode(pieces.bytes(at, HEADER_LEN).map_err(disk)?, position, room);
+                let found = decode(
+                    pieces.bytes(at, HEADER_LEN).map_err(DLedgerError::Disk)?,
+                    position,
+                    room,
+                );
                 let reason = match found {
                     DecodedEntry::Blank => break,
                     DecodedEntry::Entry(head) => {
                         match self.check(
                             &head,
                             end.last,
-                            pieces.bytes(at, head.size).map_err(disk)?,
+                            pieces.bytes(at, head.size).map_err(DLedgerError::Disk)?,
                         ) {
                             Ok(record) => {
                                 let physical_offset = position + HEADER_LEN as u64;
@@ -403,8 +407,4 @@ impl DLedger {
         }
         Ok(None)
     }
-}
-
-fn disk(cause: DiskError) -> DLedgerError {
-    cause.into()
 }

@@ -115,16 +115,13 @@ impl StoreVerifier<'_> {
             return Ok(());
         }
         let Some(seen) = self.queues.get(&key) else { return Ok(()) };
-        let byte = index * ENTRY_LEN as u64;
-        let is_covered = seen.files.files.first().is_some_and(|(base, _)| *base <= byte);
         let (path, position) = seen.files.location(index);
         let slot = self.entry(index, false, &path, position)?;
         let levels = &self.directory.options.delay_levels;
         let Some(slot) = slot else {
             // Records of deleted topics have no entries, and later records may not be dispatched
             // yet.
-            let known = self.checkpoint.own.map_or(0, |own| own.dispatched);
-            if offset < known && is_covered {
+            if offset < known {
                 let what = format!("no entry for the record at physical offset {offset}");
                 self.damage(path, position, what);
             }
