@@ -236,7 +236,7 @@ impl Timer {
         };
         let position = work.log.push(&unit)?;
         work.unflushed_units += 1;
-        let counts = if deletes { -1 } else { 1 };
+        let counts = unit.counts();
         let mut shared = lock(&self.shared);
         shared.wheel.add(slot, position, counts);
         shared.metrics.enqueued.add(1, now);

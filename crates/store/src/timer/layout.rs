@@ -88,6 +88,11 @@ impl TimerUnit {
         self.magic & MAGIC_ROLL != 0
     }
 
+    /// Returns what the unit adds to the count of its slot.
+    pub(crate) fn counts(&self) -> i32 {
+        if self.magic & MAGIC_DELETE != 0 { -1 } else { 1 }
+    }
+
     /// Returns true if this is a delete request in its own slot.
     pub(crate) fn deletes(&self) -> bool {
         self.magic & MAGIC_DELETE != 0 && !self.rolls()

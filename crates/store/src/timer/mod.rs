@@ -44,7 +44,6 @@ mod waiting;
 mod wheel;
 
 use std::collections::VecDeque;
-use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use skua_protocol::Millis;
@@ -508,23 +507,6 @@ impl Timer {
     /// Takes over the master's counts.
     pub(crate) fn follow_metrics(&self, told: skua_protocol::body::TimerMetrics) {
         lock(&self.shared).metrics.replace(told);
-    }
-}
-
-/// Paths of the timer's files.
-struct TimerPaths {
-    wheel: PathBuf,
-    log: PathBuf,
-    checkpoint: PathBuf,
-}
-
-impl TimerPaths {
-    fn new(root: &std::path::Path) -> Self {
-        Self {
-            wheel: root.join("timerwheel"),
-            log: root.join("timerlog"),
-            checkpoint: root.join("config/timercheck"),
-        }
     }
 }
 

@@ -20,7 +20,7 @@ use super::log::TimerLog;
 use super::metrics::TimerTopicMetrics;
 use super::wheel::TimerWheel;
 use super::{
-    BLANK_SLOTS, SharedTimerState, TIMER_TOPIC, Timer, TimerMessageStore, TimerOptions, TimerPaths,
+    BLANK_SLOTS, SharedTimerState, TIMER_TOPIC, Timer, TimerMessageStore, TimerOptions,
     TimerWorkerState, checkpoint_file,
 };
 use crate::checkpoint::LastShutdown;
@@ -44,13 +44,16 @@ impl Timer {
             let value = options.precision_ms as u64;
             return Err(OpenError::Option { key: "timerPrecisionMs", value, must: "at least 1" });
         }
-        let paths = TimerPaths::new(root);
-        let checkpoint_file = checkpoint_file(&**disk, &paths.checkpoint)?;
+        let checkpoint_file = checkpoint_file(&**disk, &root.join("config/timercheck"))?;
         let checkpoint = TimerCheckpoint::read(&*checkpoint_file)?;
         let mut saved = checkpoint;
-        let mut log = TimerLog::open(Arc::clone(disk), paths.log.clone(), options.log_file_size)?;
-        let (mut wheel, is_new) =
-            TimerWheel::open(&**disk, &paths.wheel, u64::from(options.slots.max(1)) * 2)?;
+        let mut log =
+            TimerLog::open(Arc::clone(disk), root.join("timerlog"), options.log_file_size)?;
+        let (mut wheel, is_new) = TimerWheel::open(
+            &**disk,
+            &root.join("timerwheel"),
+            u64::from(options.slots.max(1)) * 2,
+        )?;
         let snapshots = snapshots(&**disk, root)?;
         let had_units = !log.is_empty();
 
@@ -136,9 +139,9 @@ impl Timer {
             let tick = options.tick(unit.time());
             if tick >= read && is_lost {
                 let slot = wheel.get(tick)?;
-                wheel.add(slot, position, counts(unit));
+                wheel.add(slot, position, unit.counts());
             } else if tick >= read {
-                touched.entry(tick).or_default().push((position, counts(unit)));
+                touched.entry(tick).or_default().push((position, unit.counts()));
             }
             if position >= from && is_known {
                 count(messages, unit, &mut metrics, &mut record, now)?;
@@ -240,10 +243,6 @@ fn update_slot(wheel: &mut TimerWheel, tick: i64, units: &[(u64, i32)]) -> DiskR
     Ok(())
 }
 
-fn counts(unit: &TimerUnit) -> i32 {
-    if unit.magic & super::layout::MAGIC_DELETE != 0 { -1 } else { 1 }
-}
-
 /// Returns true if the unit refers to a message of the timer topic, or to a deleted record.
 fn is_message(
     messages: &dyn TimerMessageStore,
@@ -271,7 +270,7 @@ fn count(
         && let Ok(record) = Record::parse(buffer)
         && let Some(topic) = record.properties().get(REAL_TOPIC)
     {
-        metrics.add(topic, i64::from(counts(unit)), now);
+        metrics.add(topic, i64::from(unit.counts()), now);
     }
     Ok(())
 }

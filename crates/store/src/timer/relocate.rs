@@ -9,7 +9,7 @@ use skua_protocol::properties::CRC32;
 use skua_protocol::record::{NewRecord, Record};
 use skua_protocol::sync::lock;
 
-use super::layout::{MAGIC_DELETE, TimerUnit};
+use super::layout::TimerUnit;
 use super::moved::INVALID_PHYSICAL_OFFSET;
 use super::{TIMER_TOPIC, Timer, TimerMessageStore, TimerWorkerState};
 use crate::disk::DiskResult;
@@ -216,8 +216,7 @@ impl Timer {
         let stopped = work.log.walk(from, &mut |position, unit| {
             let is_voided = (before..until).contains(&unit.physical_offset);
             if is_voided && self.is_undelivered(position, unit)? {
-                let counts = if unit.magic & MAGIC_DELETE == 0 { 1 } else { -1 };
-                lock(&self.shared).wheel.uncount(self.options.tick(unit.time()), counts)?;
+                lock(&self.shared).wheel.uncount(self.options.tick(unit.time()), unit.counts())?;
             }
             Ok(!(until..INVALID_PHYSICAL_OFFSET).contains(&unit.physical_offset))
         })?;
