@@ -253,9 +253,7 @@ impl Disk for SimDisk {
             state.inodes.push(Inode { modified: state.now, sparse, ..Inode::default() });
             state.change_names(DirectoryChange::Create(path.to_owned(), inode));
             // A crash can happen between the creation of the file and setting its length.
-            if state.crashes_now() {
-                return Err(io::Error::other("machine is down"));
-            }
+            state.may_crash()?;
             state.inodes[inode].content = vec![0; len as usize];
             state.inodes[inode].durable = vec![0; len as usize];
             Ok(self.file(state, path, inode))
@@ -347,9 +345,7 @@ impl Disk for SimDisk {
             if state.faults.remove_fails {
                 return Err(io::ErrorKind::PermissionDenied.into());
             }
-            if state.crashes_now() {
-                return Err(io::Error::other("machine is down"));
-            }
+            state.may_crash()?;
             if state.names.contains_key(path) {
                 state.change_names(DirectoryChange::Remove(path.to_owned()));
             }
@@ -362,9 +358,7 @@ impl Disk for SimDisk {
             let under: Vec<PathBuf> =
                 names_below(&state.names, dir).map(|(path, _)| path.clone()).collect();
             for path in under {
-                if state.crashes_now() {
-                    return Err(io::Error::other("machine is down"));
-                }
+                state.may_crash()?;
                 state.change_names(DirectoryChange::Remove(path));
             }
             state.dirs.retain(|other| !other.starts_with(dir));
@@ -374,9 +368,7 @@ impl Disk for SimDisk {
 
     fn rename(&self, from: &Path, to: &Path) -> DiskResult<()> {
         self.run("rename", from, |state| {
-            if state.crashes_now() {
-                return Err(io::Error::other("machine is down"));
-            }
+            state.may_crash()?;
             if names_below(&state.names, from).next().is_none() {
                 return Err(io::ErrorKind::NotFound.into());
             }
@@ -390,9 +382,7 @@ impl Disk for SimDisk {
 
     fn sync_dir(&self, dir: &Path) -> DiskResult<()> {
         self.sync_with("sync directory", dir, |state| {
-            if state.crashes_now() {
-                return Err(io::Error::other("machine is down"));
-            }
+            state.may_crash()?;
             if !state.dirs.contains(dir) {
                 return Err(io::ErrorKind::NotFound.into());
             }

@@ -44,9 +44,7 @@ impl DiskFile for SimFile {
 
     fn set_len(&self, len: u64) -> DiskResult<()> {
         self.run("set the length of", |state| {
-            if state.crashes_now() {
-                return Err(io::Error::other("machine is down"));
-            }
+            state.may_crash()?;
             state.inodes[self.inode].content.resize(len as usize, 0);
             Ok(())
         })

@@ -125,6 +125,13 @@ impl Inode {
     }
 }
 
+/// Counts a call before a planned fault. Returns true if no calls were left.
+fn is_due(calls_left: &mut Option<u64>) -> bool {
+    let is_due = *calls_left == Some(0);
+    *calls_left = calls_left.map(|left| left.saturating_sub(1));
+    is_due
+}
+
 impl SimDiskState {
     pub(super) fn new(seed: u64) -> Self {
         Self {
@@ -167,26 +174,20 @@ impl SimDiskState {
     }
 
     /// Counts a modifying call. Returns true if the machine crashes in the middle of it.
-    pub(super) fn crashes_now(&mut self) -> bool {
-        match &mut self.faults.crash_in {
-            Some(0) => {
-                self.down = true;
-                true
-            }
-            Some(left) => {
-                *left -= 1;
-                false
-            }
-            None => false,
-        }
+    fn crashes_now(&mut self) -> bool {
+        let crashes = is_due(&mut self.faults.crash_in);
+        self.down |= crashes;
+        crashes
+    }
+
+    /// Like [`crashes_now`](Self::crashes_now), for a call that has no effect in a crash.
+    pub(super) fn may_crash(&mut self) -> io::Result<()> {
+        if self.crashes_now() { Err(io::Error::other("machine is down")) } else { Ok(()) }
     }
 
     pub(super) fn write(&mut self, inode: usize, bytes: &[u8], offset: u64) -> io::Result<()> {
-        if let Some(left) = &mut self.faults.write_fails_in {
-            if *left == 0 {
-                return Err(io::Error::other("medium error"));
-            }
-            *left -= 1;
+        if is_due(&mut self.faults.write_fails_in) {
+            return Err(io::Error::other("medium error"));
         }
         if self.faults.no_space && self.inodes[inode].sparse && self.below(2) == 0 {
             let taken = self.below(bytes.len() as u64 + 1) as usize;
@@ -246,15 +247,11 @@ impl SimDiskState {
             }
             return Err(io::Error::other("machine is down"));
         }
-        match &mut self.faults.sync_fails_in {
-            Some(0) => {
-                self.faults.sync_fails_in = None;
-                // Like Linux: the pages count as clean, and later syncs report no error.
-                self.inodes[inode].unsynced.clear();
-                return Err(io::Error::other("medium error"));
-            }
-            Some(left) => *left -= 1,
-            None => {}
+        if is_due(&mut self.faults.sync_fails_in) {
+            self.faults.sync_fails_in = None;
+            // Like Linux: the pages count as clean, and later syncs report no error.
+            self.inodes[inode].unsynced.clear();
+            return Err(io::Error::other("medium error"));
         }
         let file = &mut self.inodes[inode];
         file.durable.resize(file.content.len(), 0);
@@ -268,14 +265,7 @@ impl SimDiskState {
     /// changes are.
     pub(super) fn sync_all(&mut self) -> io::Result<()> {
         let crashes = self.crashes_now();
-        let fails = match &mut self.faults.sync_fails_in {
-            Some(0) => true,
-            Some(left) => {
-                *left -= 1;
-                false
-            }
-            None => false,
-        };
+        let fails = is_due(&mut self.faults.sync_fails_in);
         let is_whole = !crashes && !fails;
         let kept = if is_whole {
             self.journal.len()
