@@ -1,12 +1,12 @@
 //! A bounded number of open files. Files that are not used for a while are closed, and opened again
 //! when needed. Hundreds of thousands of queues share them.
 
-use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use skua_protocol::sync::lock;
 
+use crate::clock_cache::ClockCache;
 use crate::disk::{Disk, DiskFile, DiskResult};
 
 /// Identifies a file of the store: its owner, and its first offset.
@@ -17,32 +17,15 @@ pub(crate) struct FileKey {
     pub base: u64,
 }
 
-/// Closes files by the clock algorithm: the hand closes a file that was not used since its last
-/// round.
 #[derive(Debug)]
 pub(crate) struct FileHandleCache {
     disk: Arc<dyn Disk>,
-    capacity: usize,
-    open: Mutex<OpenFiles>,
-}
-
-#[derive(Debug, Default)]
-struct OpenFiles {
-    slots: Vec<CacheSlot>,
-    index: HashMap<FileKey, usize>,
-    hand: usize,
-}
-
-#[derive(Debug)]
-struct CacheSlot {
-    key: FileKey,
-    file: Arc<dyn DiskFile>,
-    used: bool,
+    open: Mutex<ClockCache<FileKey, Arc<dyn DiskFile>>>,
 }
 
 impl FileHandleCache {
     pub(crate) fn new(disk: Arc<dyn Disk>, capacity: usize) -> Self {
-        Self { disk, capacity: capacity.max(1), open: Mutex::default() }
+        Self { disk, open: Mutex::new(ClockCache::new(capacity)) }
     }
 
     /// Returns the file, and opens it if necessary.
@@ -57,7 +40,7 @@ impl FileHandleCache {
         let path = path();
         let file = match self.disk.open(&path) {
             Err(cause) if cause.wants_descriptors() => {
-                lock(&self.open).close_half();
+                lock(&self.open).evict_half();
                 self.disk.open(&path)?
             }
             opened => opened?,
@@ -68,29 +51,12 @@ impl FileHandleCache {
 
     /// Returns the file if it is open.
     pub(crate) fn find(&self, key: FileKey) -> Option<Arc<dyn DiskFile>> {
-        let mut open = lock(&self.open);
-        let slot = *open.index.get(&key)?;
-        open.slots[slot].used = true;
-        Some(Arc::clone(&open.slots[slot].file))
+        lock(&self.open).get(key).cloned()
     }
 
     /// Adds an open file.
     pub(crate) fn insert(&self, key: FileKey, file: Arc<dyn DiskFile>) {
-        let mut open = lock(&self.open);
-        let slot = CacheSlot { key, file, used: true };
-        if let Some(at) = open.index.get(&key).copied() {
-            open.slots[at] = slot;
-        } else if open.slots.len() < self.capacity {
-            let at = open.slots.len();
-            open.index.insert(key, at);
-            open.slots.push(slot);
-        } else {
-            let at = open.next_unused();
-            let gone = open.slots[at].key;
-            open.index.remove(&gone);
-            open.index.insert(key, at);
-            open.slots[at] = slot;
-        }
+        lock(&self.open).insert(key, file);
     }
 
     /// Closes a file that is being deleted.
@@ -100,56 +66,17 @@ impl FileHandleCache {
 
     /// Closes the files of one owner that begin before `base`.
     pub(crate) fn forget_before(&self, owner: u64, base: u64) {
-        let mut open = lock(&self.open);
-        let is_gone = |key: &&FileKey| key.owner == owner && key.base < base;
-        let keys: Vec<_> = open.index.keys().filter(is_gone).copied().collect();
-        for key in keys {
-            open.remove(key);
-        }
+        lock(&self.open).remove_if(|key| key.owner == owner && key.base < base);
     }
 
     /// Closes all files of one owner.
     pub(crate) fn forget_owner(&self, owner: u64) {
-        let mut open = lock(&self.open);
-        let keys: Vec<_> = open.index.keys().filter(|key| key.owner == owner).copied().collect();
-        for key in keys {
-            open.remove(key);
-        }
+        lock(&self.open).remove_if(|key| key.owner == owner);
     }
 
     /// Returns the number of open files.
     pub(crate) fn count(&self) -> usize {
-        lock(&self.open).slots.len()
-    }
-}
-
-impl OpenFiles {
-    fn next_unused(&mut self) -> usize {
-        loop {
-            let at = self.hand % self.slots.len();
-            self.hand = at + 1;
-            if !std::mem::replace(&mut self.slots[at].used, false) {
-                return at;
-            }
-        }
-    }
-
-    fn close_half(&mut self) {
-        let kept = self.slots.len() / 2;
-        while self.slots.len() > kept {
-            let at = self.next_unused();
-            let key = self.slots[at].key;
-            self.remove(key);
-        }
-    }
-
-    fn remove(&mut self, key: FileKey) {
-        if let Some(at) = self.index.remove(&key) {
-            self.slots.swap_remove(at);
-            if let Some(moved) = self.slots.get(at) {
-                self.index.insert(moved.key, at);
-            }
-        }
+        lock(&self.open).len()
     }
 }
 
@@ -176,7 +103,7 @@ mod tests {
                 assert!(handles.count() <= 4);
             }
         }
-        lock(&handles.open).close_half();
+        lock(&handles.open).evict_half();
         assert_eq!(handles.count(), 2);
         handles.forget_owner(1);
         handles.forget(FileKey { owner: 2, base: 19 });

@@ -11,6 +11,7 @@
 //! does, `disk/` is the only access to files.
 
 mod checkpoint;
+mod clock_cache;
 mod commit_log;
 mod config_files;
 mod consume_queue;

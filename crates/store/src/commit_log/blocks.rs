@@ -8,7 +8,6 @@
 //! Only blocks before the mapped windows are cached. Their content changes only when the log is cut
 //! or repaired, and then the cache is cleared.
 
-use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -17,6 +16,7 @@ use skua_protocol::sync::lock;
 
 use super::CommitLog;
 use super::properties::PropertyCache;
+use crate::clock_cache::ClockCache;
 use crate::disk::{BlockingMode, DiskResult};
 use crate::error::ReadError;
 
@@ -49,8 +49,6 @@ pub(crate) struct CachedBlock {
 
 #[derive(Debug)]
 pub(super) struct BlockCache {
-    /// The most cached blocks.
-    capacity: usize,
     kept: Mutex<BlockCacheState>,
     /// Counts how often the cache was cleared. A block whose read began before that is not cached.
     cuts: AtomicU64,
@@ -63,30 +61,21 @@ pub(super) struct BlockCache {
 impl BlockCache {
     /// A cache of at most this many bytes, and half as many for properties.
     pub(super) fn new(bytes: usize) -> Self {
-        let capacity = (bytes / BLOCK_LEN as usize).max(1);
+        let blocks = ClockCache::new(bytes / BLOCK_LEN as usize);
+        let kept = Mutex::new(BlockCacheState { blocks, spare: Vec::new() });
         let visited = std::iter::repeat_with(AtomicU64::default).take(READ_COUNTER_SLOTS).collect();
         let properties = PropertyCache::new(bytes / 2);
-        Self { capacity, kept: Mutex::default(), cuts: AtomicU64::default(), visited, properties }
+        Self { kept, cuts: AtomicU64::default(), visited, properties }
     }
 }
 
-/// Evicts blocks by the clock algorithm: the hand evicts a block that was not used since its last
-/// round.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct BlockCacheState {
-    slots: Vec<CacheSlot>,
-    /// Maps the first offset of a block to its index in `slots`.
-    slot_of: HashMap<u64, usize>,
-    hand: usize,
+    /// By their first offset.
+    blocks: ClockCache<u64, CachedBlock>,
     /// Memory of an evicted block, reused for the next one so that it need not be filled with zeros
     /// again.
     spare: Vec<u8>,
-}
-
-#[derive(Debug)]
-struct CacheSlot {
-    block: CachedBlock,
-    used: bool,
 }
 
 impl BlockCache {
@@ -95,16 +84,11 @@ impl BlockCache {
         self.properties.clear();
         let mut kept = lock(&self.kept);
         self.cuts.fetch_add(1, Ordering::Relaxed);
-        kept.slots.clear();
-        kept.slot_of.clear();
+        kept.blocks.remove_if(|_| true);
     }
 
     fn get(&self, start: u64) -> Option<CachedBlock> {
-        let mut kept = lock(&self.kept);
-        let at = *kept.slot_of.get(&start)?;
-        let slot = kept.slots.get_mut(at)?;
-        slot.used = true;
-        Some(slot.block.clone())
+        lock(&self.kept).blocks.get(start).cloned()
     }
 
     /// Returns memory for a block; its content is undefined.
@@ -122,28 +106,11 @@ impl BlockCache {
             return;
         }
         // Two readers may have read the same block at the same time.
-        if kept.slot_of.contains_key(&block.start) {
-            return;
-        }
-        let slot = CacheSlot { block, used: true };
-        if kept.slots.len() < self.capacity {
-            let at = kept.slots.len();
-            kept.slot_of.insert(slot.block.start, at);
-            kept.slots.push(slot);
-            return;
-        }
-        loop {
-            let at = kept.hand % self.capacity;
-            kept.hand = at + 1;
-            if !std::mem::replace(&mut kept.slots[at].used, false) {
-                kept.slot_of.insert(slot.block.start, at);
-                let gone = std::mem::replace(&mut kept.slots[at], slot).block;
-                kept.slot_of.remove(&gone.start);
-                if let Ok(bytes) = Arc::try_unwrap(gone.bytes) {
-                    kept.spare = bytes;
-                }
-                return;
-            }
+        if !kept.blocks.contains(block.start)
+            && let Some(gone) = kept.blocks.insert(block.start, block)
+            && let Ok(bytes) = Arc::try_unwrap(gone.bytes)
+        {
+            kept.spare = bytes;
         }
     }
 
@@ -333,7 +300,7 @@ mod tests {
         blocks.keep(block(1001), 0);
         assert!(blocks.get(1).is_some(), "used since");
         assert!(blocks.get(2).is_none());
-        assert_eq!(lock(&blocks.kept).slots.len(), BLOCKS);
+        assert_eq!(lock(&blocks.kept).blocks.len(), BLOCKS);
     }
 
     #[test]
@@ -353,7 +320,7 @@ mod tests {
         let blocks = BlockCache::new(BLOCKS * BLOCK_LEN as usize);
         blocks.keep(block(7), 0);
         blocks.keep(block(7), 0);
-        assert_eq!(lock(&blocks.kept).slots.len(), 1);
+        assert_eq!(lock(&blocks.kept).blocks.len(), 1);
     }
 
     #[test]
