@@ -48,7 +48,7 @@ impl Store {
         }
         let mut rebuilt = Vec::with_capacity(1);
         self.queues.entries(queue, entry.queue_offset.0, 1, BlockingMode::ForDisk, &mut rebuilt)?;
-        *entry = rebuilt.pop().unwrap_or(*entry);
+        *entry = *rebuilt.first().unwrap_or(entry);
         read(entry)
     }
 
@@ -132,7 +132,7 @@ impl Store {
                 for entry in &mut selected.entries {
                     let mut rebuilt = Vec::with_capacity(1);
                     self.queues.entries(queue, entry.queue_offset.0, 1, wait, &mut rebuilt)?;
-                    *entry = rebuilt.pop().unwrap_or(*entry);
+                    *entry = *rebuilt.first().unwrap_or(entry);
                 }
             }
             Ok(healed)
