@@ -266,3 +266,8 @@ fn a_waiting_pop_blocks_no_worker_while_the_disk_stalls() {
 fn a_moved_store_causes_no_pause_at_a_replica_in_sync() {
     [4688, 4965].into_iter().for_each(|seed| crate::seeds::judge(&SimulationPlan::of(seed)));
 }
+
+#[test]
+fn timers_outlive_a_kill_just_after_the_clock_was_set_far_back() {
+    crate::seeds::judge(&SimulationPlan::of(8270));
+}
