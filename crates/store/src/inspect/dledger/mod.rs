@@ -202,12 +202,8 @@ impl DLedger {
             while at < self.file_size {
                 let room = self.file_size - at;
                 let position = data.base + at;
-                let found = decode(
-                    pieces.bytes(at, HEADER_LEN).map_err(DLedgerError::Disk)?,
-                    position,
-                    room,
-                );
-                let reason = match found {
+                let bytes = pieces.bytes(at, HEADER_LEN).map_err(DLedgerError::Disk)?;
+                let reason = match decode(bytes, position, room) {
                     DecodedEntry::Blank => break,
                     DecodedEntry::Entry(head) => {
                         match self.check(
