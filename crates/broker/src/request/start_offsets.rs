@@ -42,9 +42,9 @@ pub(crate) fn noted(
         // Later messages may be only in the object store, and the group must not skip them.
         return Some(min_of(broker, topic, queue));
     }
-    let queue = broker.queues().find(topic, queue)?;
-    let offset = broker.store.offset_by_position(topic, queue, since).ok()?;
-    Some(offset.0 as i64)
+    let offset = broker.store.offset_by_position(topic, broker.queues().find(topic, queue)?, since);
+    // After a failed read, an error would not help, because older clients then start at the end.
+    Some(offset.map_or_else(|_| min_of(broker, topic, queue), |offset| offset.0 as i64))
 }
 
 /// The offset at which a new group starts; `None` if only the client knows. Reads the disk.
@@ -74,11 +74,13 @@ pub(crate) fn of_new_group(broker: &Broker, key: GroupQueue<&str>) -> Option<i64
 }
 
 /// Whether the queue still has its first message, and that message is near the end of the log.
-/// Java: new groups start there, whatever start they ask for.
+/// Java: new groups start there, whatever start they ask for. True if the message cannot be read, so that
+/// the group skips nothing.
 fn starts_in_memory(broker: &Broker, topic: &str, queue: i32) -> bool {
     let Some(queue) = broker.queues().find(topic, queue) else { return false };
     let read = broker.store.read(topic, queue, 0, ReadLimits { max_messages: 1 }, &mut |_| true);
-    read.status == ReadStatus::Found && read.min_offset == 0 && !read.suggest_slave
+    let is_recent = read.status == ReadStatus::Found && !read.suggest_slave;
+    read.min_offset == 0 && (is_recent || read.status == ReadStatus::OffsetFoundNull)
 }
 
 #[cfg(test)]

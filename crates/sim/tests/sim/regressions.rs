@@ -271,3 +271,9 @@ fn a_moved_store_causes_no_pause_at_a_replica_in_sync() {
 fn timers_outlive_a_kill_just_after_the_clock_was_set_far_back() {
     crate::seeds::judge(&SimulationPlan::of(8270));
 }
+
+/// The broker could not read the first message, and let the group start at the end of the queue.
+#[test]
+fn a_failed_read_makes_no_new_group_skip_messages() {
+    crate::seeds::judge(&SimulationPlan::of(4393));
+}
