@@ -117,7 +117,7 @@ const EVERY_MODE: &[Guarantee] = {
         (Handover, "handover or change of members", Loss::None, Pause::No, &[Due]),
         (WrongClock, "a broker's clock is wrong", Loss::None, Pause::No, &[Due, Invisible]),
         (DamagedTimes, "[damage](../help/damaged-log.md) to a file with delivery times", Loss::Waiting, Pause::No, &[Due]),
-        (DamagedLastRun, "damage to the file `lastRun`, or outside of a Raft group to the log", Loss::None, Pause::Yes, &[]),
+        (DamagedLastRun, "the file `lastRun` is damaged or cannot be written, or outside of a Raft group the log is damaged", Loss::None, Pause::Yes, &[]),
     ]
 };
 

@@ -5,7 +5,7 @@ use std::fmt::{self, Write};
 use std::net::IpAddr;
 use std::sync::{LazyLock, Once};
 
-use skua_checker::EventKind;
+use skua_checker::{DamagedData, EventKind};
 use tracing::field::Field;
 use tracing::span::{Attributes, Id, Record};
 use tracing::subscriber::Interest;
@@ -20,6 +20,8 @@ use crate::servers::broker_at;
 const TAIL_LINES: usize = 60;
 /// Only this line of the log shows the pause after a possible loss.
 const PAUSE_LINE: &str = "get newer messages only after a pause";
+/// The next start lacks the facts about this run.
+const LAST_RUN_LINE: &str = "the next start may not notice a loss of messages";
 
 /// This module logs the end of a pause.
 const PAUSE_TARGET: &str = "skua_broker::tables::pause";
@@ -136,6 +138,12 @@ impl Subscriber for LogRecorder {
                 history.controller_decided.notify_one();
             }
             let machine = broker_at(host).unwrap_or(host.to_string());
+            if line.contains(LAST_RUN_LINE) {
+                history.note(EventKind::Damaged {
+                    machine: machine.clone(),
+                    data: DamagedData::LastRun,
+                });
+            }
             return history.note(if line.contains(PAUSE_LINE) {
                 EventKind::PauseBegins { machine }
             } else if target == PAUSE_TARGET {
