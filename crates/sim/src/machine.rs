@@ -627,7 +627,7 @@ impl Machine {
 
     /// Restarts a broker whose store has stopped because of its disk, as its error says.
     pub(crate) fn restart_if_failed(self: &Rc<Self>) {
-        if self.running().is_some_and(|running| running.store.failure().is_some()) {
+        if self.running.borrow().as_ref().is_some_and(|it| it.store.failure().is_some()) {
             self.terminate.borrow().give();
             self.start();
         }

@@ -575,8 +575,9 @@ impl SimulationPlan {
             lacks(&[FileDamage, CopyLost, PromotedByHand, CopyRestored]) && !self.has(FlakyDisks);
         let keeps_files = ![ObjectStore, FilesExpire, ExpiredStart].iter().any(|it| self.has(*it));
         let features = [
-            // A drain waits for the tenant's groups, and only an operator heals its queues.
-            (Tenant, 2, lacks(&[DrainUndone, FileDamage])),
+            // A drain waits for the tenant's groups, and only an operator heals its queues. Hours of its
+            // traffic would take minutes.
+            (Tenant, 2, lacks(&[DrainUndone, FileDamage]) && self.faulty_ms < 600_000),
             (LastCopy, 3, true),
             (AnyPathFails, 3, true),
             (ConfigWritesFail, 4, is_pair),
