@@ -83,7 +83,7 @@ const KNOWN_FAULTS: &[KnownFault] = &[
     },
     KnownFault {
         name: "a transaction is given up while its producer is not connected",
-        seed: Some(3000000040280),
+        seed: Some(50003000000040280),
         anomalies: &[LostMessage, SkippedMessage],
         matches: |it| {
             it.says("Transaction")
@@ -136,7 +136,7 @@ const KNOWN_FAULTS: &[KnownFault] = &[
     },
     KnownFault {
         name: "a drain creates a topic again that was just deleted",
-        seed: Some(30005000000000271),
+        seed: Some(60005000000000271),
         anomalies: &[LostChange],
         matches: |it| it.says("the deletion of") && it.is_near(Operation::Drain),
     },
@@ -178,7 +178,7 @@ const KNOWN_FAULTS: &[KnownFault] = &[
     },
     KnownFault {
         name: "a thread with deadlines syncs the log after damage or a failed read",
-        seed: Some(2000000004091),
+        seed: Some(17000000004091),
         anomalies: &[Panic],
         matches: |it| {
             let faults = [Fault::FileDamage, Fault::FileLost, Fault::CallsFail];
@@ -189,7 +189,7 @@ const KNOWN_FAULTS: &[KnownFault] = &[
     },
     KnownFault {
         name: "damage without checksums does not heal from a slave that has restarted without a master",
-        seed: Some(100998),
+        seed: None,
         anomalies: OUTAGE,
         matches: |it| {
             it.plan.brokers == BrokerTopology::Controlled
