@@ -436,7 +436,7 @@ impl SimulationPlan {
         let has_rare_steps = dice.one_in(RARE_STEPS.0);
         if has_rare_steps {
             plan.draw_rare_steps(dice);
-            // That pays for the last copy. In these two modes, the rare steps follow long waits.
+            // Rare steps cost time, so more of these plans are short. Two modes need long plans.
             let waits = matches!(brokers, BrokerTopology::ActingPair | BrokerTopology::Controlled);
             is_short |= !waits && dice.one_in(2);
         }

@@ -113,7 +113,7 @@ impl ConsumePause {
         }
     }
 
-    /// Gives the held messages to consumers, if the end of the pause is noted and no new pause has begun.
+    /// Gives the held messages to consumers, unless the table has a pause.
     pub(crate) fn release_if_ended(&self) {
         let state = lock(&self.state);
         if state.entry.is_none() {
