@@ -38,9 +38,9 @@ struct Task {
     waker: Waker,
 }
 
-/// Tasks that were woken and have not run since.
+/// Tasks that were woken and have not run since, sorted. They are few, so a list is faster than a set.
 #[derive(Default)]
-struct ReadyQueue(Mutex<BTreeSet<u64>>);
+struct ReadyQueue(Mutex<Vec<u64>>);
 
 struct TaskWaker {
     task: u64,
@@ -49,7 +49,14 @@ struct TaskWaker {
 
 impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
-        lock(&self.ready.0).insert(self.task);
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        let mut ready = lock(&self.ready.0);
+        if let Err(place) = ready.binary_search(&self.task) {
+            ready.insert(place, self.task);
+        }
     }
 }
 
@@ -276,13 +283,12 @@ impl SimExecutor {
 
     fn take_ready(&self) -> Option<u64> {
         let mut ready = lock(&self.0.ready.0);
-        let id = match ready.len() {
+        let place = match ready.len() {
             0 => return None,
-            1 => *ready.first()?,
-            many => *ready.iter().nth(self.below(many as u64) as usize)?,
+            1 => 0,
+            many => self.below(many as u64) as usize,
         };
-        ready.remove(&id);
-        Some(id)
+        Some(ready.remove(place))
     }
 
     fn poll(&self, id: u64) {

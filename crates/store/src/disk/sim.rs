@@ -149,9 +149,7 @@ impl SimDisk {
 
     /// Returns a copy of the disk with the present content, like a backup.
     pub fn copy(&self) -> Self {
-        let mut state = lock(&self.state).clone();
-        state.copies += 1;
-        state.settle();
+        let mut state = lock(&self.state).copy();
         state.reboot(CrashKind::Process);
         Self { state: Arc::new(Mutex::new(state)) }
     }

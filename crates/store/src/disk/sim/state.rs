@@ -61,6 +61,11 @@ impl DirectoryChange {
                 names.remove(&path);
             }
             Self::Rename(from, to) => {
+                // Most renames are of one file, and the search below costs a twentieth of a simulation.
+                if let Some(inode) = names.remove(&from) {
+                    names.insert(to, inode);
+                    return;
+                }
                 let below = names_below(names, &from).map(|(path, inode)| (path.clone(), *inode));
                 for (path, inode) in below.collect::<Vec<_>>() {
                     names.remove(&path);
@@ -301,14 +306,19 @@ impl SimDiskState {
         Ok(())
     }
 
-    /// Makes everything durable in its present state.
-    pub(super) fn settle(&mut self) {
-        for inode in &mut self.inodes {
-            inode.durable = inode.content.clone();
-            inode.unsynced.clear();
+    /// A copy in which everything is durable in its present state. Deleted files stay behind.
+    pub(super) fn copy(&mut self) -> Self {
+        let mut inodes = vec![Inode::default(); self.inodes.len()];
+        for &number in self.names.values() {
+            let Inode { ref content, modified, sparse, .. } = self.inodes[number];
+            let (content, durable) = (content.clone(), content.clone());
+            inodes[number] = Inode { content, durable, modified, sparse, ..Inode::default() };
         }
-        self.durable_names = self.names.clone();
-        self.journal.clear();
+        let own = std::mem::take(&mut self.inodes);
+        let copy = self.clone();
+        self.inodes = own;
+        let (copies, durable_names) = (self.copies + 1, self.names.clone());
+        Self { copies, durable_names, journal: Vec::new(), inodes, ..copy }
     }
 
     pub(super) fn reboot(&mut self, crash: CrashKind) {
