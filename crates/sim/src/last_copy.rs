@@ -54,7 +54,8 @@ pub(crate) fn check(cluster: &Rc<Cluster>) -> anyhow::Result<()> {
         cluster.plan.brokers,
         BrokerTopology::Single | BrokerTopology::Pair | BrokerTopology::AsyncPair
     ) && !cluster.plan.has(Feature::ObjectStore);
-    if let Some(master) = cluster.master().filter(|_| is_usable) {
+    let master = cluster.master().filter(|_| is_usable);
+    if let Some(master) = &master {
         broker.host.disk.restore(&master.host.disk.copy());
         broker.release.set(master.release.get());
         damage::remove(&broker.host.disk, "/store/members".as_ref());
@@ -63,7 +64,7 @@ pub(crate) fn check(cluster: &Rc<Cluster>) -> anyhow::Result<()> {
     let client = Client::new(&cluster.route.to(broker.addr()));
     let check =
         LastCopyCheck { cluster: cluster.clone(), broker, client, may_lose: Cell::new(false) };
-    world.finish(10 * WAIT_MS_MAX, check.run()).context("a step does not end")?
+    world.finish(10 * WAIT_MS_MAX, check.run(master)).context("a step does not end")?
 }
 
 struct LastCopyCheck {
@@ -87,7 +88,8 @@ impl LastCopyCheck {
         self.cluster.note(EventKind::Note(format!("the last copy: {text}")));
     }
 
-    async fn run(self) -> anyhow::Result<()> {
+    /// `origin` is the machine whose store was copied, if any.
+    async fn run(self, origin: Option<Rc<Machine>>) -> anyhow::Result<()> {
         let (world, broker) = (self.world(), &self.broker);
         self.configure();
         // A rollback that comes too late must do no harm.
@@ -97,7 +99,11 @@ impl LastCopyCheck {
             broker.stop_or_kill().await;
         }
         broker.release.set(release);
-        ensure!(self.starts().await, "the intact store is refused");
+        if !self.starts().await {
+            // Only a start reads some files, so the history can have left damage that nobody has noticed.
+            let was_damaged = origin.is_some_and(|origin| origin.undo_damage(self.disk()));
+            ensure!(was_damaged && self.starts().await, "the intact store is refused");
+        }
         broker.set_keys(&[("fetchNamesrvAddrByAddressServer", "false")]);
         self.fill().await?;
         if world.one_in(4) {

@@ -383,11 +383,8 @@ impl Machine {
             ExitReason::CannotStart(why) if !has_bad_disk && !self.damage.borrow().is_empty() => {
                 self.end(CrashKind::Process, ShutdownKind::Killed);
                 self.note(EventKind::Note(format!("{} refuses to start: {why}", self.name)));
-                // A refused start must have harmed nothing. The commit log must heal by itself.
-                let mut damage = self.damage.borrow_mut();
-                let files =
-                    Vec::from_iter(damage.extract_if(.., |it| it.data() != DamagedData::CommitLog));
-                files.iter().rev().for_each(|file| file.undo(&self.host.disk));
+                // A refused start must have harmed nothing.
+                self.undo_damage(&self.host.disk);
                 self.restart_after(1000);
             }
             // The first start of a store needs its object store.
@@ -619,6 +616,16 @@ impl Machine {
     pub(crate) fn has_damaged_log(&self) -> bool {
         let damage = self.damage.borrow();
         damage.iter().any(|it| it.data() == DamagedData::CommitLog && it.remains(&self.host.disk))
+    }
+
+    /// Takes this machine's damaged files from a backup, on its disk or on a copy of it. The commit log must
+    /// heal by itself. Returns false if no such file was damaged.
+    pub(crate) fn undo_damage(&self, disk: &SimDisk) -> bool {
+        let mut damage = self.damage.borrow_mut();
+        let files = Vec::from_iter(damage.extract_if(.., |it| it.data() != DamagedData::CommitLog));
+        let was_damaged = files.iter().any(|file| file.remains(disk));
+        files.iter().rev().for_each(|file| file.undo(disk));
+        was_damaged
     }
 
     pub(crate) fn record_damage(&self, damage: FileDamage) {

@@ -277,3 +277,9 @@ fn timers_outlive_a_kill_just_after_the_clock_was_set_far_back() {
 fn a_failed_read_makes_no_new_group_skip_messages() {
     crate::seeds::judge(&SimulationPlan::of(4393));
 }
+
+/// The broker of the history did not start again, so nobody had noticed the damage to `replicaSetId`.
+#[test]
+fn the_last_copy_starts_after_its_old_damage_is_undone() {
+    crate::seeds::judge(&SimulationPlan::of(14_399));
+}
