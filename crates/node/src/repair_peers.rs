@@ -185,7 +185,7 @@ impl RepairPeers {
         };
         if saved_members(runtime, &own.settings) != lines
             && let Err(cause) =
-                runtime.disk().write_whole(&members_file(&own.settings), lines.as_bytes())
+                runtime.disk().replace(&members_file(&own.settings), lines.as_bytes())
         {
             skua_coverage::warn!(%cause, "cannot save the list of the other brokers");
         }

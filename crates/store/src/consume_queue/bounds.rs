@@ -216,7 +216,7 @@ impl QueueBoundsCache {
             let mut table = lock(&self.table);
             (table.encode_from(log_min), table.queues)
         };
-        disk.write_whole(&self.dir.join(QUEUE_BOUNDS_FILE), &bytes)?;
+        disk.replace(&self.dir.join(QUEUE_BOUNDS_FILE), &bytes)?;
         *file = BoundsFileState::Intact { len: bytes.len() as u64, rows };
         Ok(())
     }

@@ -388,9 +388,9 @@ impl ConsumeQueues {
         Ok(())
     }
 
-    /// Ends a checkpoint: frees the written entries of the queues that have changed since the last
-    /// one, and saves their bounds.
-    pub(crate) fn finish_checkpoint(&self) -> DiskResult<()> {
+    /// Frees the written entries of the queues that have changed since the last checkpoint, and saves
+    /// their bounds. Call this after [`flush_all`](Self::flush_all).
+    pub(crate) fn prepare_checkpoint(&self) -> DiskResult<()> {
         let mut changed = std::mem::take(&mut *lock(&self.changed));
         changed.sort_by_cached_key(|queue| queue.owner);
         changed.dedup_by_key(|queue| queue.owner);

@@ -131,7 +131,7 @@ fn a_checkpoint_frees_the_written_entries_in_memory() {
     queues.put(&queue, 0, &[slot(0), slot(10)]).expect("nothing fails");
     queues.flush_all().expect("nothing fails");
     queues.put(&queue, 2, &[slot(20)]).expect("nothing fails");
-    queues.finish_checkpoint().expect("nothing fails");
+    queues.prepare_checkpoint().expect("nothing fails");
     assert_eq!(queue.state().tail, [slot(20)]);
     assert_eq!(entries(&queues, 0, 9).len(), 3);
 }

@@ -118,6 +118,10 @@ impl Store {
             let _ = self.sum_new_bytes();
         }
         self.queues.flush_all()?;
+        // The bounds come first, because only they show a lost queue whose records precede the checkpoint.
+        if let Err(cause) = self.queues.prepare_checkpoint() {
+            skua_coverage::warn!(%cause, "the bounds of the queues are not saved");
+        }
         // The queues may have taken long. Meanwhile the log may have grown, or lost its end.
         let mut checkpoint = lock(&self.checkpoint);
         let (end, physic_timestamp, ()) = self.log.with_appends_locked(|_| ());
@@ -141,9 +145,6 @@ impl Store {
         self.checkpoint_file.write(&*self.disk, &next)?;
         *checkpoint = next;
         drop(checkpoint);
-        if let Err(cause) = self.queues.finish_checkpoint() {
-            skua_coverage::warn!(%cause, "the bounds of the queues are not saved");
-        }
         if self.disk_failed.swap(false, Ordering::SeqCst) {
             self.disk.remove(&self.end.failed_path)?;
             self.disk.sync_dir(&self.options.root)?;

@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::common::{NOW, dispatch_all, message, messages, small_options};
+use crate::common::{NOW, dispatch_all, message, messages, open, small_options};
 use skua_protocol::{PhysicalOffset, QueueId};
-use skua_store::disk::{CrashKind, SimDisk};
+use skua_store::disk::{CrashKind, DiskFaults, SimDisk};
 use skua_store::{AppendReceipt, CorruptionPolicy, LogCorruption, OpenError, Store, StoreOptions};
 
 const LOG: &str = "/store/commitlog/00000000000000000000";
@@ -231,4 +231,34 @@ fn flipped_bits_anywhere_stop_the_start_or_change_nothing_that_is_served() {
         }
     }
     assert!(stopped > 300, "{stopped} of 400 were noticed");
+}
+
+/// Recovery reads nothing before the checkpoint, so only the saved bounds show that the queue had entries.
+#[test]
+fn a_lost_queue_is_rebuilt_after_a_crash_in_any_call_of_the_first_checkpoint() {
+    for calls in 0.. {
+        let mut has_crashed = false;
+        for (seed, crash) in (0..8).zip([CrashKind::Process, CrashKind::Power].into_iter().cycle())
+        {
+            let disk = SimDisk::new(seed);
+            let store = open(&disk);
+            for topic in ["Lost", "Kept"] {
+                store.append(&message(topic, 0, b"body"), NOW).expect("nothing fails");
+            }
+            dispatch_all(&store);
+            disk.set_faults(DiskFaults { crash_in: Some(calls), ..DiskFaults::default() });
+            let _ = store.flush();
+            has_crashed |= disk.is_down();
+            end(&disk, store, crash);
+            skua_store::Disk::remove_dir(&disk, Path::new("/store/consumequeue/Lost"))
+                .expect("nothing fails");
+            let store = open(&disk);
+            let [lost, kept] = ["Lost", "Kept"].map(|topic| messages(&store, topic, 0).len());
+            assert!(lost >= kept, "seed {seed}: {crash:?} after {calls} calls");
+            assert!(has_crashed || kept == 1, "seed {seed}: the flushed message is gone");
+        }
+        if !has_crashed {
+            break;
+        }
+    }
 }
