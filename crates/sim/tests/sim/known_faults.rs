@@ -188,6 +188,41 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         },
     },
     KnownFault {
+        name: "a thread with deadlines waits for a lock to heal the log after a failed read",
+        seed: Some(20123),
+        anomalies: &[Panic],
+        matches: |it| {
+            let noted = |part| {
+                it.has(
+                    60_000,
+                    0,
+                    |what| matches!(what, EventKind::Note(text) if text.contains(part)),
+                )
+            };
+            it.says("`due` has deadlines, and waits for a lock")
+                && noted(" Reads below")
+                && noted("only syncs below /store/commitlog")
+        },
+    },
+    KnownFault {
+        name: "the thread for timers creates a file to heal a queue",
+        seed: Some(21866),
+        anomalies: &[Panic],
+        matches: |it| {
+            it.says("`timer` has deadlines, and waits for the disk to create /store/consumequeue")
+                && it.logged(5000, 0, "consume queue is damaged")
+        },
+    },
+    KnownFault {
+        name: "a controller that has just started does not notice that a master resigns",
+        seed: Some(21575),
+        anomalies: &[Unavailable],
+        matches: |it| {
+            let leads = |what: &EventKind| matches!(what, EventKind::Note(text) if text.contains("this controller leads"));
+            it.logged(5000, 0, "this master resigns") && it.has(5000, 0, leads)
+        },
+    },
+    KnownFault {
         name: "damage without checksums does not heal from a slave that has restarted without a master",
         seed: None,
         anomalies: OUTAGE,
