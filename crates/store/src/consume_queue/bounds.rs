@@ -216,7 +216,7 @@ impl QueueBoundsCache {
             let mut table = lock(&self.table);
             (table.encode_from(log_min), table.queues)
         };
-        // In place, because a full disk has no room for a second file, and an append may have torn this one.
+        // This overwrites the file, because a full disk has no room for a second one.
         disk.write_whole(&self.dir.join(QUEUE_BOUNDS_FILE), &bytes)?;
         disk.sync_dir(&self.dir)?;
         *file = BoundsFileState::Intact { len: bytes.len() as u64, rows };

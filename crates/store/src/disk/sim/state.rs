@@ -61,7 +61,7 @@ impl DirectoryChange {
                 names.remove(&path);
             }
             Self::Rename(from, to) => {
-                // Most renames are of one file, and the search below costs a twentieth of a simulation.
+                // Most renames are of one file, and the search below is slow.
                 if let Some(inode) = names.remove(&from) {
                     names.insert(to, inode);
                     return;
@@ -306,7 +306,7 @@ impl SimDiskState {
         Ok(())
     }
 
-    /// A copy in which everything is durable in its present state. Deleted files stay behind.
+    /// A copy in which everything is durable in its present state. Deleted files are not copied.
     pub(super) fn copy(&mut self) -> Self {
         let mut inodes = vec![Inode::default(); self.inodes.len()];
         for &number in self.names.values() {
