@@ -24,6 +24,9 @@ use super::{
 use file::SimFile;
 use state::{DirectoryChange, Inode, SimDiskState, names_below};
 
+/// The unit in which a file gets space.
+const BLOCK_BYTES: usize = 4096;
+
 /// How the machine went down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CrashKind {
@@ -43,7 +46,8 @@ pub struct DiskFaults {
     /// After this many syncs, one sync fails. The data that it should have saved is never saved.
     pub sync_fails_in: Option<u64>,
     /// The disk is full: no file can be created. A write to a file without reserved blocks fails
-    /// half of the time, and then writes only a part.
+    /// half of the time, and then writes only a part. So does the write of a whole file that needs
+    /// more blocks than it had.
     pub no_space: bool,
     /// Nothing can be deleted.
     pub remove_fails: bool,
@@ -260,9 +264,11 @@ impl Disk for SimDisk {
 
     fn write_whole(&self, path: &Path, content: &[u8]) -> DiskResult<()> {
         self.sync_with("write", path, |state| {
+            let mut room = 0;
             let inode = match state.names.get(path) {
                 Some(inode) => {
                     let inode = *inode;
+                    room = state.inodes[inode].content.len().next_multiple_of(BLOCK_BYTES);
                     state.inodes[inode].content.clear();
                     state.inodes[inode].durable.clear();
                     inode
@@ -274,6 +280,10 @@ impl Disk for SimDisk {
                     inode
                 }
             };
+            if state.faults.no_space && content.len() > room && state.below(2) == 0 {
+                state.store(inode, &content[..room], 0)?;
+                return Err(io::ErrorKind::StorageFull.into());
+            }
             state.write(inode, content, 0)?;
             state.sync(inode)
         })
