@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use skua_protocol::body::{
-    BrokerMemberGroup, BrokerReplicasInfo, ElectMasterBody, ReplicaIdentity, ReplicasInfo,
+    BrokerMemberGroup, BrokerNames, BrokerReplicasInfo, ElectMasterBody, ReplicaIdentity,
+    ReplicasInfo,
 };
 use skua_protocol::request::{
     CleanBrokerData, ControllerAlterSyncStateSet, ControllerAlterSyncStateSetResponse,
@@ -224,7 +225,7 @@ fn sync_state_data(controller: &mut Controller, request: &Command, now: Millis) 
         )));
     }
     let mut body = BrokerReplicasInfo::default();
-    for name in json::from_slice::<BTreeSet<String>>(&request.body)? {
+    for name in json::from_slice::<BrokerNames>(&request.body)? {
         let Some(set) = table.get(&name) else { continue };
         let replicas = set.replicas.iter().map(|(id, replica)| ReplicaIdentity {
             alive: Some(controller.is_alive(&name, *id, now)),

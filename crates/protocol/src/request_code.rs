@@ -6,8 +6,8 @@
 //! does not compile. `FromBrokers` at the end marks the requests that brokers send with their own
 //! account. That account may send no other requests.
 //!
-//! If a request to a broker or a name server has a JSON body, the type in [`crate::body`] follows
-//! the name in parentheses. The tests generate hostile requests from the types of header and body.
+//! If a request to a server of Skua has a JSON body, the type in [`crate::body`] follows the name
+//! in parentheses. The tests generate hostile requests from the types of header and body.
 //!
 //! ```
 //! skua_protocol::requests! {
@@ -456,8 +456,8 @@ requests! {
     /// Set the flush offset that a slave has learned from its master.
     ResetMasterFlushOffset = 908, "RESET_MASTER_FLUSH_OFFSET", Broker, Changes, Cluster(&[Update]), FromBrokers;
     /// Change the set of in-sync replicas.
-    ControllerAlterSyncStateSet = 1001, "CONTROLLER_ALTER_SYNC_STATE_SET", Controller, Changes,
-        Cluster(&[Update]), FromBrokers;
+    ControllerAlterSyncStateSet(SyncStateSet) = 1001, "CONTROLLER_ALTER_SYNC_STATE_SET", Controller,
+        Changes, Cluster(&[Update]), FromBrokers;
     /// Elect a master.
     ControllerElectMaster = 1002, "CONTROLLER_ELECT_MASTER", Controller, Changes,
         Cluster(&[Update]), FromBrokers;
@@ -469,7 +469,8 @@ requests! {
     /// State of the controller group.
     ControllerGetMetadataInfo = 1005, "CONTROLLER_GET_METADATA_INFO", Controller, Reads, Known, FromBrokers;
     /// In-sync replicas of broker names.
-    ControllerGetSyncStateData = 1006, "CONTROLLER_GET_SYNC_STATE_DATA", Controller, Reads, Known, FromBrokers;
+    ControllerGetSyncStateData(BrokerNames) = 1006, "CONTROLLER_GET_SYNC_STATE_DATA", Controller, Reads,
+        Known, FromBrokers;
     /// Epochs of a broker's log.
     GetBrokerEpochCache = 1007, "GET_BROKER_EPOCH_CACHE", Broker, Reads, Cluster(&[Get]), FromBrokers;
     /// Controller tells a broker its role.

@@ -71,6 +71,9 @@ impl Default for Epoch {
     }
 }
 
+/// The body of `CONTROLLER_GET_SYNC_STATE_DATA`.
+pub type BrokerNames = BTreeSet<String>;
+
 /// Java: `SyncStateSet`. A set of broker ids.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

@@ -11,11 +11,12 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, ensure};
 use skua_grpc::proto::{Code, Status};
+use skua_protocol::RequestCode;
 use skua_protocol::permission::RequiredPermission;
 use skua_protocol::request_code::{RequestEffect, ServerKind};
 use skua_seeds::Random;
 
-use cluster::{Client, Cluster};
+use cluster::{Client, Cluster, Topology};
 use generator::{COUNTS, Case, Generator, LENGTHS, Mutation};
 use grpc::GrpcClient;
 use schema::{RequestKind, Schema};
@@ -24,6 +25,8 @@ const CASES_PER_FIELD: usize = 3;
 /// A flood ends at the first of these limits. It is much smaller than the broker's memory.
 const FLOOD_BYTES: usize = 6 << 20;
 const FLOOD_REQUESTS: usize = 200;
+/// A controller closes the connection of a longer request.
+const CONTROLLER_REQUEST_BYTES_MAX: usize = 32 << 10;
 
 /// A fault that is not mended yet. A search lets it pass, and its seed must still show it.
 struct KnownFault {
@@ -115,6 +118,36 @@ impl<'a> Attack<'a> {
             random: random_for(seed, kind),
             waiting: Vec::new(),
         })
+    }
+
+    /// Sends each request that a controller serves. No master may change by that.
+    fn on_controller(cluster: &'a Cluster, seed: u64) -> Result<()> {
+        let Some(controller) = &cluster.controller else { return Ok(()) };
+        let before = controller.replicas("broker-a");
+        let is_served = |code: &&RequestCode| skua_controller::request::handler(**code).is_some();
+        for &code in RequestCode::ALL.iter().filter(is_served) {
+            let kind = RequestKind::Remoting(code);
+            let (mut attack, mut is_accepted) = (Self::new(cluster, seed, kind)?, false);
+            // These requests have few fields.
+            for _ in 0..10 * CASES_PER_FIELD * attack.generator.fields().len() {
+                attack.client = Client::connect(&controller.addr(), "eve")?;
+                let case = attack.generator.random_case(&mut attack.random);
+                match attack.send(&case) {
+                    Err(error)
+                        if attack.client.sent > CONTROLLER_REQUEST_BYTES_MAX
+                            && is_closed(&error) => {}
+                    answer => {
+                        let answer = answer.with_context(|| format!("{kind} at the controller"))?;
+                        is_accepted |= answer.is_some();
+                    }
+                }
+            }
+            let is_open = kind.server() == ServerKind::Controller && kind.is_for_tenants();
+            ensure!(is_accepted || !is_open, "the controller accepts no {kind}");
+        }
+        let after = controller.replicas("broker-a");
+        ensure!(after == before, "the controller has {after} instead of {before}");
+        Ok(())
     }
 
     /// Returns the length of the answer's body if the answer is a success.
@@ -214,6 +247,12 @@ impl<'a> Attack<'a> {
     }
 }
 
+fn is_closed(error: &anyhow::Error) -> bool {
+    use std::io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+    let kind = error.downcast_ref::<std::io::Error>().map(std::io::Error::kind);
+    matches!(kind, Some(BrokenPipe | ConnectionReset | UnexpectedEof))
+}
+
 fn can_flood(kind: RequestKind) -> bool {
     kind.code().is_none_or(|code| code.effect() == RequestEffect::Changes)
         && kind.server() == ServerKind::Broker
@@ -226,6 +265,7 @@ fn attack_and_check(
     seed: u64,
     kinds: &[RequestKind],
 ) -> Result<Vec<RequestKind>> {
+    Attack::on_controller(cluster, seed)?;
     let mut accepted = Vec::new();
     for &kind in kinds {
         let count = Attack::new(cluster, seed, kind)?.send_extremes();
@@ -262,7 +302,12 @@ fn run(seed: u64, kinds: &[RequestKind]) -> Result<Vec<RequestKind>> {
         skua_interop::use_binary(&binary);
     }
     let scene = crate::common::scene();
-    let mut cluster = Cluster::start(&scene, if seed % 7 == 1 { 3 } else { 1 })?;
+    let topology = match seed % 7 {
+        1 => Topology::RaftGroup,
+        2 => Topology::Controlled,
+        _ => Topology::Single,
+    };
+    let mut cluster = Cluster::start(&scene, topology)?;
     let result = attack_and_check(&mut cluster, seed, kinds);
     match (result, cluster.check_no_panic()) {
         (Err(error), Err(panic)) => Err(error.context(panic)),
@@ -272,7 +317,7 @@ fn run(seed: u64, kinds: &[RequestKind]) -> Result<Vec<RequestKind>> {
 
 #[test]
 fn the_servers_are_whole_after_generated_requests() {
-    let runs = skua_seeds::each(2, |seed| {
+    let runs = skua_seeds::each(3, |seed| {
         let kinds = requests_of(seed);
         match run(seed, &kinds) {
             Ok(accepted) => (kinds, accepted),

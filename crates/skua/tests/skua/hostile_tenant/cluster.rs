@@ -10,7 +10,9 @@ use anyhow::{Context, Result, ensure};
 use bytes::BytesMut;
 use serde_json::{Value, json};
 use skua_acl::Credentials;
-use skua_interop::{Broker, Kind, Namesrv, Scene, Tuning, free_port, grpc_of, wire};
+use skua_interop::{
+    Broker, Controllers, Kind, Namesrv, Process, Scene, Tuning, free_port, grpc_of, wire,
+};
 use skua_protocol::{Command, RequestCode, frame};
 
 use super::grpc::{GrpcClient, Method};
@@ -22,10 +24,10 @@ const MEMORY_LIMIT_MIB: u64 = 64;
 const IDLE: Duration = Duration::from_millis(1200);
 /// The processor time in which an idle broker must come to rest, in hundredths of a second.
 const IDLE_TICKS_MAX: u64 = 150;
-const SETTINGS: &str = r#"authenticationEnabled=true
-authorizationEnabled=true
+const ACCOUNTS: &str = r#"authenticationEnabled=true
 initAuthenticationUser={"username":"admin","password":"admin-pw"}
-innerClientAuthenticationCredentials={"accessKey":"inner","secretKey":"inner-pw"}
+innerClientAuthenticationCredentials={"accessKey":"inner","secretKey":"inner-pw"}"#;
+const SETTINGS: &str = "authorizationEnabled=true
 brokerName=broker-a
 bindAddress=127.0.0.1
 enablePropertyFilter=true
@@ -34,7 +36,7 @@ enableLmq=true
 enableMixedMessageType=true
 enableMultiDispatch=true
 recallMessageEnable=true
-mappedFileSizeCommitLog=16777216"#;
+mappedFileSizeCommitLog=16777216";
 
 pub(super) struct Client {
     socket: TcpStream,
@@ -74,7 +76,7 @@ impl Client {
                 }
                 None => {
                     let len = self.socket.read(&mut part).context("no answer")?;
-                    ensure!(len > 0, "the server has closed the connection");
+                    ensure!(len > 0, io::Error::from(io::ErrorKind::UnexpectedEof));
                     self.received.extend_from_slice(&part[..len]);
                 }
             }
@@ -151,8 +153,17 @@ fn eventually<T>(mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
     }
 }
 
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Topology {
+    Single,
+    RaftGroup,
+    /// One broker and one controller.
+    Controlled,
+}
+
 pub(super) struct Cluster {
     pub(super) namesrv: Namesrv,
+    pub(super) controller: Option<Controllers>,
     brokers: Vec<Broker>,
     /// The physical offset of a message of `bob`.
     foreign_offset: String,
@@ -160,9 +171,11 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    /// More than one broker make a Raft group.
-    pub(super) fn start(scene: &Scene, size: usize) -> Result<Self> {
+    pub(super) fn start(scene: &Scene, topology: Topology) -> Result<Self> {
+        let size = if topology == Topology::RaftGroup { 3 } else { 1 };
         let limit = format!("memoryLimitMiB={MEMORY_LIMIT_MIB}");
+        let controller = (topology == Topology::Controlled)
+            .then(|| Controllers::start(scene, Kind::Skua, 1, &[ACCOUNTS, &limit]));
         let namesrv = Namesrv::start(scene, Kind::Skua);
         let peers =
             Vec::from_iter((0..size).map(|nth| format!("n{nth}-127.0.0.1:{}", free_port())));
@@ -174,12 +187,16 @@ impl Cluster {
                     "\nenableDLegerCommitLog=true\ndLegerPeers={peers}\ndLegerSelfId=n{nth}"
                 );
             }
-            let tuning = Tuning { settings: vec![SETTINGS, own.leak()], java_options: None };
+            if let Some(addr) = controller.as_ref().map(Controllers::addr) {
+                own += &format!("\nenableControllerMode=true\ncontrollerAddr={addr}");
+            }
+            let settings = vec![ACCOUNTS, SETTINGS, own.leak()];
+            let tuning = Tuning { settings, java_options: None };
             Broker::start_tuned(scene, Kind::Skua, &format!("n{nth}"), &namesrv.addr, tuning)
         };
         let brokers = (0..size).map(start).collect();
-        let mut cluster =
-            Self { namesrv, brokers, foreign_offset: String::new(), bobs_view: Vec::new() };
+        let (foreign_offset, bobs_view) = Default::default();
+        let mut cluster = Self { namesrv, controller, brokers, foreign_offset, bobs_view };
         for user in ["eve", "bob"] {
             eventually(|| cluster.create_tenant(user))?;
         }
@@ -317,14 +334,19 @@ impl Cluster {
         Ok(view)
     }
 
-    /// The most memory of a broker that the kernel cannot take back.
+    /// The processes of the brokers and of the controller.
+    fn processes(&self) -> impl Iterator<Item = &Process> {
+        let controllers = self.controller.iter().flat_map(|it| &it.processes);
+        self.brokers.iter().map(|it| &it.process).chain(controllers)
+    }
+
+    /// The most memory of one of these processes that the kernel cannot take back.
     pub(super) fn memory_mib(&self) -> u64 {
-        let of = |broker: &Broker| {
-            let status =
-                std::fs::read_to_string(format!("/proc/{}/status", broker.process.id())).ok()?;
+        let of = |process: &Process| {
+            let status = std::fs::read_to_string(format!("/proc/{}/status", process.id())).ok()?;
             status.split_once("RssAnon:")?.1.split_whitespace().next()?.parse::<u64>().ok()
         };
-        self.brokers.iter().filter_map(of).max().unwrap_or(0) >> 10
+        self.processes().filter_map(of).max().unwrap_or(0) >> 10
     }
 
     pub(super) fn check_memory(&self) -> Result<()> {
@@ -334,7 +356,7 @@ impl Cluster {
     }
 
     pub(super) fn check_no_panic(&self) -> Result<()> {
-        for process in self.brokers.iter().map(|it| &it.process).chain([&self.namesrv.process]) {
+        for process in self.processes().chain([&self.namesrv.process]) {
             let output = process.output();
             let panic = output.find("panicked at").map(|at| &output[at..]);
             ensure!(panic.is_none(), "{:.200}", panic.unwrap_or_default());
@@ -388,9 +410,13 @@ impl Cluster {
         Ok(())
     }
 
-    /// Checks the service before and after a crash or an orderly stop of the master.
+    /// Checks the service before and after a crash or an orderly stop of the master. A controller crashes.
     pub(super) fn check_restart(&mut self, crashes: bool) -> Result<()> {
         self.check_service()?;
+        if let Some(controller) = &mut self.controller {
+            controller.processes[0].kill();
+            controller.launch(0);
+        }
         let master = self.master()?;
         let process = &mut self.brokers[master].process;
         if crashes {

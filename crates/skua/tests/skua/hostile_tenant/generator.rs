@@ -120,7 +120,7 @@ impl Generator {
         let body = match self.value("body", &self.body.clone(), case) {
             Value::Null => Vec::new(),
             Value::String(text) => text.into_bytes(),
-            Value::Array(bodies) => {
+            Value::Array(bodies) if code == RequestCode::SendBatchMessage => {
                 fields.set("batch", "true");
                 batch(&bodies, fields.get("properties").unwrap_or_default())
             }

@@ -57,13 +57,15 @@ impl RequestKind {
         self.code().map(RequestCode::right)
     }
 
-    /// True if the request is for a broker or a name server, and needs no right on the whole cluster.
+    /// True if the request is for a server of Skua, and needs no right on the whole cluster.
     pub(super) fn is_for_tenants(self) -> bool {
-        matches!(self.server(), ServerKind::Broker | ServerKind::NameServer)
-            && !matches!(
-                self.right(),
-                Some(RequiredPermission::Cluster(_) | RequiredPermission::Users(_))
-            )
+        matches!(
+            self.server(),
+            ServerKind::Broker | ServerKind::NameServer | ServerKind::Controller
+        ) && !matches!(
+            self.right(),
+            Some(RequiredPermission::Cluster(_) | RequiredPermission::Users(_))
+        )
     }
 
     pub(super) fn has_send_header(self) -> bool {
@@ -90,12 +92,13 @@ impl RequestKind {
     }
 }
 
-/// The header and the JSON body of a request to a broker or a name server.
+/// The header and the JSON body of a request to a server of Skua.
 fn types_in_table(code: RequestCode) -> (Schema, Option<Schema>) {
     macro_rules! types {
         (Broker $name:ident) => { (of::<request::$name>(), None) };
         (Broker $name:ident $body:ident) => { (of::<request::$name>(), Some(of::<body::$body>())) };
         (NameServer $($types:ident)+) => { types!(Broker $($types)+) };
+        (Controller $($types:ident)+) => { types!(Broker $($types)+) };
         ($($other:ident)+) => { unreachable!() };
     }
     macro_rules! rows {
