@@ -177,6 +177,8 @@ impl Machine {
                 self.history.record(EventKind::PauseBegins { machine });
             } else if line.contains("the pause after a possible loss is over") {
                 self.history.record(EventKind::PauseEnds { machine });
+            } else if line.contains("this broker is the master now") {
+                self.history.record(EventKind::Promoted { machine });
             } else if line.contains("panicked at") {
                 self.history.report(Anomaly::Panic, format!("{machine}: {line}"));
             } else if !line.contains(" INFO ") {

@@ -18,6 +18,11 @@ pub(crate) fn check(events: &[Event], faults: &Faults<'_>) -> Vec<Violation> {
         EventKind::PauseBegins { machine } if !faults.may_pause(at) => {
             Some(Anomaly::NeedlessPause.at(at, machine))
         }
+        EventKind::PauseEnds { machine } => {
+            let late_ms = at - faults.pause_deadline(at)?;
+            let details = || format!("{machine} ends a pause {late_ms} ms too late");
+            (late_ms > 0).then(|| Anomaly::NeedlessPause.at(at, details()))
+        }
         EventKind::ReplyFailed { sent, why } => {
             // After a fault, a client needs a new route, and then a heartbeat.
             let mut recent = faults.during(Interval(sent - 2 * SETTLE_MS, at));

@@ -1,14 +1,14 @@
 //! Checks that each group gets all messages, in the right order and without needless repeats.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::Impairment::{FlushStall, OtherStall};
 use crate::faults::{FaultKind, Faults};
-use crate::guarantees::Repeat;
+use crate::guarantees::{Effect, Failure};
 use crate::messages::{Message, Messages};
 use crate::{
-    Anomaly, Delivery, Event, EventKind, Interval, MessageId, MessageKind, Position, Queue,
-    Violation,
+    Anomaly, DamagedData, Delivery, Event, EventKind, Interval, MessageId, MessageKind, Position,
+    Queue, Violation,
 };
 
 /// A pull that waits during a reset of offsets can still return new messages for this long.
@@ -19,6 +19,8 @@ const LONG_POLL_MS_MAX: i64 = 30_000;
 struct Progress<'a> {
     deliveries: Vec<(i64, &'a Delivery)>,
     consumed: Option<i64>,
+    /// When consumers have returned it, and the last time that a broker has confirmed that.
+    send_backs: Vec<i64>,
     sent_back: Option<Interval>,
     confirmed_acks: Vec<i64>,
     renewals_in_doubt: usize,
@@ -37,12 +39,20 @@ impl Progress<'_> {
     }
 }
 
+/// A reset of a group's offsets.
+struct Reset<'a> {
+    topic: &'a str,
+    /// When it can have had its effect.
+    time: Interval,
+    /// The group may skip the messages that were sent up to this time.
+    skips_until: i64,
+}
+
 #[derive(Default)]
 struct Group<'a> {
     /// Since when the group must get the messages of each topic.
     begins: BTreeMap<&'a str, i64>,
-    /// The topic of each reset of offsets, and when that can have had its effect.
-    resets: Vec<(&'a str, Interval)>,
+    resets: Vec<Reset<'a>>,
     progress: BTreeMap<MessageId, Progress<'a>>,
     /// In the order in which they came.
     first_deliveries: Vec<(i64, &'a Delivery)>,
@@ -55,12 +65,16 @@ struct Group<'a> {
 
 impl Group<'_> {
     fn is_reset(&self, topic: &str, time: Interval) -> bool {
-        self.resets.iter().any(|(own, reset)| *own == topic && reset.overlaps(time))
+        self.resets.iter().any(|reset| reset.topic == topic && reset.time.overlaps(time))
     }
 
     fn must_get(&self, message: &Message<'_>) -> bool {
+        let skips = |reset: &Reset<'_>| {
+            reset.topic == message.topic
+                && message.first_sent <= reset.skips_until.min(reset.time.1)
+        };
         self.begins.get(message.topic).is_some_and(|&begins| message.first_sent >= begins)
-            && !self.is_reset(message.topic, Interval(message.first_sent, Interval::OPEN_END))
+            && !self.resets.iter().any(skips)
     }
 }
 
@@ -106,6 +120,9 @@ impl<'a> Consumers<'a> {
             EventKind::Consumed { message, group } => {
                 self.progress(group, *message).consumed.get_or_insert(at);
             }
+            EventKind::SendsBack { message, group } => {
+                self.progress(group, *message).send_backs.push(at);
+            }
             EventKind::SentBack { message, group, sent } => {
                 self.progress(group, *message).sent_back = Some(Interval(*sent, at));
             }
@@ -126,13 +143,16 @@ impl<'a> Consumers<'a> {
             | EventKind::OffsetMoved { group, queue, to: offset, .. } => {
                 self.group(group).starts.entry(queue).or_default().push((at, *offset));
             }
-            EventKind::OffsetsReset { group, topic, is_done: false } => {
+            EventKind::OffsetsReset { group, topic, to, is_done: false } => {
                 let time = Interval(at, self.faults.in_flight_until(at));
-                self.group(group).resets.push((topic, time));
+                // The broker finds the offset by the times that its clock has given to the messages.
+                let skew_ms = self.faults.clock_skew_ms(Interval(0, time.1));
+                let skips_until = to.map_or(Interval::OPEN_END, |to| to + skew_ms);
+                self.group(group).resets.push(Reset { topic, time, skips_until });
             }
-            EventKind::OffsetsReset { group, topic, is_done: true } => {
-                if let Some((_, time)) =
-                    self.group(group).resets.iter_mut().rfind(|it| it.0 == topic)
+            EventKind::OffsetsReset { group, topic, is_done: true, .. } => {
+                if let Some(Reset { time, .. }) =
+                    self.group(group).resets.iter_mut().rfind(|it| it.topic == topic)
                 {
                     time.1 = time.1.max(at);
                 }
@@ -167,6 +187,7 @@ impl<'a> Consumers<'a> {
         for (name, group) in &self.groups {
             found.extend(group.progress.values().filter_map(|it| self.repeated_pop(group, it)));
             found.extend(group.progress.values().filter_map(|it| self.repeated_pull(group, it)));
+            found.extend(group.progress.values().filter_map(|it| self.needless_retry(it)));
             if self.faults.config.ordered_groups.contains(*name) {
                 found.extend(self.out_of_order(group));
             }
@@ -225,7 +246,7 @@ impl<'a> Consumers<'a> {
             || self.faults.unshared_losses(pop, until).any(is_unshared)
             // A reset takes effect with the next pop, however late that comes.
             || group.is_reset(message.topic, Interval(message.first_sent, until))
-            || self.faults.causes_of(Repeat::Invisible, Interval(since, until)) > 0
+            || self.faults.causes_of(Effect::Invisible, Interval(since, until)) > 0
     }
 
     /// Finds a pop while all copies of the message are invisible or acknowledged.
@@ -273,22 +294,46 @@ impl<'a> Consumers<'a> {
     fn repeated_pull(&self, group: &Group<'_>, progress: &Progress<'_>) -> Option<Violation> {
         let mut pairs = progress.deliveries.iter().zip(progress.deliveries.get(1..)?);
         pairs.find_map(|(&(first_at, first), &(at, second))| {
-            let position =
-                second.position.filter(|_| first == second && first.invisible.is_none())?;
-            let queue = (self.messages.by_id[&first.message].topic.to_owned(), position.queue);
-            let mut starts = group.starts.get(&queue).into_iter().flatten();
-            if starts
-                .any(|&(told, offset)| (first_at..=at).contains(&told) && offset <= position.offset)
-            {
+            if first != second || first.invisible.is_some() {
                 return None;
             }
-            let stale =
-                self.stale_offset(&first.group, &queue, position.offset, Interval(at, at), false)?;
+            let (queue, offset) = match first.position {
+                Some(Position { queue, offset, .. }) => {
+                    ((self.messages.by_id[&first.message].topic.to_owned(), queue), offset)
+                }
+                None => ((format!("%RETRY%{}", first.group), 0), first.retry_offset?),
+            };
+            let mut starts = group.starts.get(&queue).into_iter().flatten();
+            if starts.any(|&(told, start)| (first_at..=at).contains(&told) && start <= offset) {
+                return None;
+            }
+            let stale = self.stale_offset(&first.group, &queue, offset, Interval(at, at), false)?;
             Some(Anomaly::Redelivery.of(
                 first.message,
                 at,
                 format!("comes again: {}", stale.details),
             ))
+        })
+    }
+
+    /// Finds more copies in the retry topic of a group that pulls than its consumers have asked for.
+    fn needless_retry(&self, progress: &Progress<'_>) -> Option<Violation> {
+        let mut offsets = BTreeSet::new();
+        progress.deliveries.iter().find_map(|&(at, delivery)| {
+            offsets.insert(delivery.retry_offset?);
+            let asked = progress.send_backs.partition_point(|sent| *sent <= at);
+            let copies = offsets.len();
+            if copies <= asked {
+                return None;
+            }
+            let life = Interval(*progress.send_backs.first().unwrap_or(&at), at);
+            let details = format!("was sent back {asked} times, but has {copies} retries");
+            let has_damaged_time =
+                self.faults.has(FaultKind::Damaged(DamagedData::DeliveryTimes), life)
+                    && self.faults.config.allows(Failure::DamagedTimes, Effect::Due);
+            (copies > asked.saturating_mul(self.faults.due_copies_max(life, life))
+                && !has_damaged_time)
+                .then(|| Anomaly::DuplicateWrite.of(delivery.message, at, details))
         })
     }
 

@@ -59,6 +59,8 @@ pub struct Delivery {
     pub client: u64,
     /// `None` for a copy in a retry topic.
     pub position: Option<Position>,
+    /// For a pull of such a copy: its offset in the retry topic.
+    pub retry_offset: Option<i64>,
     /// For a pop: the invisible time, by the broker's clock.
     pub invisible: Option<Interval>,
 }
@@ -154,7 +156,12 @@ pub enum EventKind {
         message: MessageId,
         group: String,
     },
-    /// The consumer has returned the message, and the broker has confirmed that.
+    /// A consumer that pulls returns the message for a retry.
+    SendsBack {
+        message: MessageId,
+        group: String,
+    },
+    /// The broker has confirmed that.
     SentBack {
         message: MessageId,
         group: String,
@@ -236,6 +243,8 @@ pub enum EventKind {
     OffsetsReset {
         group: String,
         topic: String,
+        /// The group continues with the messages from this time on. `None` for the end of the topic.
+        to: Option<i64>,
         is_done: bool,
     },
     Operator {
@@ -306,6 +315,10 @@ pub enum EventKind {
     /// The controllers name these brokers now.
     SyncStateSet {
         machines: Vec<String>,
+    },
+    /// A broker has become master.
+    Promoted {
+        machine: String,
     },
     /// A master begins the pause after a possible loss.
     PauseBegins {

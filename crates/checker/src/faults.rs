@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use crate::guarantees::{
-    CHECKSUM_DELAY_MS_MAX, FLUSH_LATENESS_MS_MAX, Failure, PROGRESS_DELAY_MS_MAX, Repeat,
-    SETTLE_MS, SLAVE_QUERY_TIMEOUT_MS,
+    CHECKSUM_DELAY_MS_MAX, Effect, FLUSH_LATENESS_MS_MAX, Failure, PROGRESS_DELAY_MS_MAX,
+    RECOVERY_MS_MAX, SETTLE_MS, SLAVE_QUERY_TIMEOUT_MS,
 };
 use crate::{
     ClusterConfig, DamagedData, Event, EventKind, Impairment, Interval, Mode, Operation,
@@ -58,16 +58,26 @@ pub(crate) struct Faults<'a> {
     /// When which file of a pair began to say "master" or "slave".
     roles: Vec<(i64, &'a str, bool)>,
     sync_state_sets: Vec<(Interval, &'a [String])>,
-    /// When a broker has ended a pause.
+    /// When a broker has become master. A pause also shows that, because it is a step of a promotion.
+    promotions: Vec<i64>,
+    /// When a broker has begun a pause, and when one has ended a pause.
+    pause_begins: Vec<i64>,
     pause_ends: Vec<i64>,
 }
 
 impl<'a> Faults<'a> {
     pub(crate) fn new(events: &'a [Event], config: &'a ClusterConfig) -> Self {
-        let (all, unflushed, uncopied, roles, pause_ends) = Default::default();
-        let sync_state_sets = vec![(Interval(0, Interval::OPEN_END), &[][..])];
-        let mut faults =
-            Self { config, all, unflushed, uncopied, roles, sync_state_sets, pause_ends };
+        let mut faults = Self {
+            config,
+            all: Vec::new(),
+            unflushed: Vec::new(),
+            uncopied: Vec::new(),
+            roles: Vec::new(),
+            sync_state_sets: vec![(Interval(0, Interval::OPEN_END), &[])],
+            promotions: Vec::new(),
+            pause_begins: Vec::new(),
+            pause_ends: Vec::new(),
+        };
         events.iter().for_each(|event| faults.read(event));
         faults.unflushed = faults.all.iter().filter_map(|it| faults.unflushed_by(it)).collect();
         faults.uncopied = faults.all.iter().filter_map(|it| faults.uncopied_by(it)).collect();
@@ -105,6 +115,11 @@ impl<'a> Faults<'a> {
             }
             EventKind::RoleSaved { machine, is_master } => {
                 return self.roles.push((at, machine, *is_master));
+            }
+            EventKind::Promoted { .. } => return self.promotions.push(at),
+            EventKind::PauseBegins { .. } => {
+                self.promotions.push(at);
+                return self.pause_begins.push(at);
             }
             EventKind::PauseEnds { .. } => return self.pause_ends.push(at),
             EventKind::SyncStateSet { machines } => {
@@ -185,12 +200,23 @@ impl<'a> Faults<'a> {
         let end = match (fault.kind, self.config.mode.failover_ms_max()) {
             (FaultKind::ManualFailover, _) => fault.time.0,
             (FaultKind::Operator(Operation::Handover), _) => return None,
-            (_, Some(ms)) if self.may_change_master(fault) => fault.time.1 + ms,
+            (_, Some(ms)) if self.may_have_caused_election(fault) => fault.time.1 + ms,
             _ => return None,
         };
         let calm = self.last_calm(fault.time.0, SETTLE_MS, |it| self.hinders_replicas(it));
         let writes = Interval(if calm < SETTLE_MS { 0 } else { calm - LATENCY_MS_MAX }, end);
         Some(Exposure { machine: fault.machine, fault_begins: fault.time.0, writes })
+    }
+
+    fn may_have_caused_election(&self, fault: &Fault<'_>) -> bool {
+        let time = fault.time.0..=self.next_settled(fault.time.1);
+        let handover = FaultKind::Operator(Operation::Handover);
+        let is_planned = |at: i64| {
+            let mut recent = self.during(Interval(at - RECOVERY_MS_MAX, at));
+            self.has(handover, Interval(at, at)) && recent.all(|it| it.kind == handover)
+        };
+        self.may_change_master(fault)
+            && self.promotions.iter().any(|at| time.contains(at) && !is_planned(*at))
     }
 
     /// True if the fault can end the work of a master.
@@ -316,12 +342,12 @@ impl<'a> Faults<'a> {
 
     /// True if messages may come again at the time `seen`, because this record of progress is lost.
     pub(crate) fn may_have_forgotten(&self, write: Interval, seen: i64) -> bool {
-        self.failures(write, seen).any(|it| self.config.allows_repeat(it, Repeat::Forgotten))
+        self.failures(write, seen).any(|it| self.config.allows(it, Effect::Forgotten))
     }
 
     /// True if the brokers of a pair may have served consumers without each other at this time.
     fn may_be_apart(&self, at: i64) -> bool {
-        self.config.allows_repeat(Failure::Apart, Repeat::Unshared) && !self.is_settled(at)
+        self.config.allows(Failure::Apart, Effect::Unshared) && !self.is_settled(at)
     }
 
     /// True if the slave of a pair may lack this acknowledged write.
@@ -363,16 +389,27 @@ impl<'a> Faults<'a> {
         })
     }
 
-    /// The number of faults in this time that allow the repeat.
-    pub(crate) fn causes_of(&self, repeat: Repeat, time: Interval) -> usize {
+    /// The number of faults in this time that allow the effect.
+    pub(crate) fn causes_of(&self, effect: Effect, time: Interval) -> usize {
         let failures = self.during(time).filter_map(|fault| self.interruption(fault));
-        failures.filter(|&failure| self.config.allows_repeat(failure, repeat)).count()
+        failures.filter(|&failure| self.config.allows(failure, effect)).count()
     }
 
     /// True if a broker that has stored a due message in this interval may store it again by `seen`.
     pub(crate) fn may_repeat_work(&self, work: Interval, seen: i64) -> bool {
         let unsaved = Interval(work.0, seen.min(work.1 + PROGRESS_DELAY_MS_MAX));
-        self.causes_of(Repeat::Due, unsaved) > 0 || self.may_have_forgotten(work, seen)
+        self.causes_of(Effect::Due, unsaved) > 0 || self.may_have_forgotten(work, seen)
+    }
+
+    /// How often brokers may store a message in its `life`, if its first copy is from the time `work`.
+    pub(crate) fn due_copies_max(&self, work: Interval, life: Interval) -> usize {
+        if self.clock_skew_ms(life) > 0 && self.config.allows(Failure::WrongClock, Effect::Due) {
+            usize::MAX
+        } else if self.may_repeat_work(work, life.1) {
+            1 + self.causes_of(Effect::Due, life).max(1)
+        } else {
+            1
+        }
     }
 
     /// True if the guarantees allow a pause that begins at this time.
@@ -396,6 +433,34 @@ impl<'a> Faults<'a> {
             has_read_damage.then_some(Failure::DamagedLastRun),
         ];
         failures.into_iter().flatten().any(|failure| self.config.allows_pause(failure))
+    }
+
+    /// The time by which the pause that ends at `end` had to end. `None` if it had ended before.
+    pub(crate) fn pause_deadline(&self, end: i64) -> Option<i64> {
+        let began = *self.pause_begins.iter().rfind(|began| **began <= end)?;
+        if self.pause_ends.iter().any(|earlier| (began..end).contains(earlier)) {
+            return None;
+        }
+        let ClusterConfig { pause_ms, bucket_wait_ms, .. } = *self.config;
+        let faults = self.during(Interval(began - SETTLE_MS, end));
+        Some(faults.fold(began + pause_ms + RECOVERY_MS_MAX, |deadline, fault| {
+            let until = fault.time.1.min(end);
+            match fault.kind {
+                _ if fault.time.0 > deadline => deadline,
+                FaultKind::Clock { .. } => deadline,
+                FaultKind::Operator(Operation::Handover) => {
+                    deadline + (until - fault.time.0) + LATENCY_MS_MAX
+                }
+                // A start begins the time again.
+                FaultKind::Stopping | FaultKind::Down(_)
+                    if self.config.is_broker(fault.machine) =>
+                {
+                    deadline.max(until + RECOVERY_MS_MAX + bucket_wait_ms + pause_ms)
+                }
+                // The time counts only while a name server knows the master.
+                _ => deadline.max(until + SETTLE_MS + pause_ms),
+            }
+        }))
     }
 
     fn next_start(&self, machine: &str, at: i64) -> Option<i64> {
@@ -436,6 +501,12 @@ impl<'a> Faults<'a> {
             let end = time.1 + (time.1 - time.0) + LATENCY_MS_MAX;
             if time.0 <= until { until.max(end) } else { until }
         })
+    }
+
+    /// The milliseconds by which wrong clocks in this time may move the delivery of a message.
+    pub(crate) fn mistiming_ms(&self, time: Interval) -> i64 {
+        let is_allowed = self.config.allows(Failure::WrongClock, Effect::Mistimed);
+        if is_allowed { self.clock_skew_ms(time) } else { 0 }
     }
 
     /// The largest difference between the errors that the clocks of brokers have had in this time.

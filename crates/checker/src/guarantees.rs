@@ -80,13 +80,13 @@ pub(crate) enum Loss {
     Concurrent,
     /// Writes after the copy of the store was made.
     SinceBackup,
-    /// Delayed messages and timers that still wait.
+    /// Delayed messages that still wait, and all timers in a damaged slot of the wheel.
     Waiting,
 }
 
-/// The messages that a broker may deliver again, although no client has caused that.
+/// The messages that a broker may deliver again or at a wrong time, although no client has caused that.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Repeat {
+pub(crate) enum Effect {
     /// Delayed messages, timers, retries and transactions that were due around the failure.
     Due,
     /// Popped messages that were invisible during the failure.
@@ -95,6 +95,8 @@ pub(crate) enum Repeat {
     Forgotten,
     /// Messages whose progress only one broker of a pair knows.
     Unshared,
+    /// Delayed messages, timers and retries come early or late.
+    Mistimed,
 }
 
 /// Whether the pause after a possible loss may follow.
@@ -106,17 +108,17 @@ pub(crate) enum Pause {
 }
 
 /// A failure, its words in the book, and what it may cause.
-type Guarantee = (Failure, &'static str, Loss, Pause, &'static [Repeat]);
+type Guarantee = (Failure, &'static str, Loss, Pause, &'static [Effect]);
 
 #[rustfmt::skip]
 const EVERY_MODE: &[Guarantee] = {
-    use {Failure::*, Repeat::*};
+    use {Failure::*, Effect::*};
     &[
         (Crash, "stop, crash, freeze or network fault", Loss::None, Pause::No, &[Due]),
         (FullDisk, "full disk (2)", Loss::None, Pause::No, &[Due, Invisible]),
         (Handover, "handover or change of members", Loss::None, Pause::No, &[Due]),
-        (WrongClock, "a broker's clock is wrong", Loss::None, Pause::No, &[Due, Invisible]),
-        (DamagedTimes, "[damage](../help/damaged-log.md) to a file with delivery times", Loss::Waiting, Pause::No, &[Due]),
+        (WrongClock, "a broker's clock is wrong", Loss::None, Pause::No, &[Due, Invisible, Mistimed]),
+        (DamagedTimes, "[damage](../help/damaged-log.md) to a file with delivery times", Loss::Waiting, Pause::No, &[Due, Mistimed]),
         (DamagedLastRun, "the file `lastRun` is damaged or cannot be written, or outside of a Raft group the log is damaged", Loss::None, Pause::Yes, &[]),
     ]
 };
@@ -141,7 +143,7 @@ impl Mode {
     /// A failure without a row here or in [`EVERY_MODE`] may cause nothing.
     #[rustfmt::skip]
     fn guarantees(self) -> &'static [Guarantee] {
-        use {Failure::*, Repeat::*};
+        use {Failure::*, Effect::*};
         const RESTORE: Guarantee = (Restore, "an older copy of the store is restored", Loss::SinceBackup, Pause::Yes, &[Due, Forgotten]);
         const SLAVE_DISK: Guarantee = (ReplicaDisk, "slave's disk lost", Loss::None, Pause::No, &[]);
         const DAMAGED_END: Guarantee = (DamagedEnd, "the master's last log file is cut, and the slave does not answer in time (4)", Loss::Unchecked, Pause::Yes, &[Due, Forgotten]);
@@ -204,10 +206,10 @@ impl Mode {
 }
 
 impl ClusterConfig {
-    fn guarantee(&self, failure: Failure) -> (Loss, Pause, &'static [Repeat]) {
+    fn guarantee(&self, failure: Failure) -> (Loss, Pause, &'static [Effect]) {
         let row = self.mode.guarantees().iter().chain(EVERY_MODE).find(|row| row.0 == failure);
-        row.map_or((Loss::None, Pause::No, &[]), |&(_, _, loss, pause, repeats)| {
-            (loss, pause, repeats)
+        row.map_or((Loss::None, Pause::No, &[]), |&(_, _, loss, pause, effects)| {
+            (loss, pause, effects)
         })
     }
 
@@ -223,9 +225,9 @@ impl ClusterConfig {
         }
     }
 
-    pub(crate) fn allows_repeat(&self, failure: Failure, repeat: Repeat) -> bool {
-        self.guarantee(failure).2.contains(&repeat)
-            && (repeat != Repeat::Forgotten || self.allows_loss(failure))
+    pub(crate) fn allows(&self, failure: Failure, effect: Effect) -> bool {
+        self.guarantee(failure).2.contains(&effect)
+            && (effect != Effect::Forgotten || self.allows_loss(failure))
     }
 
     pub(crate) fn allows_pause(&self, failure: Failure) -> bool {
@@ -291,7 +293,7 @@ mod tests {
         let modes = MODES.map(|(mode, name)| (mode.guarantees(), name));
         for (guarantees, name) in [(EVERY_MODE, "every mode")].into_iter().chain(modes) {
             let mut name = format!(" **{name}**");
-            for (_, failure, loss, pause, repeats) in guarantees {
+            for (_, failure, loss, pause, effects) in guarantees {
                 let loss = match loss {
                     Loss::None => "none",
                     Loss::Unflushed => "the last 500 ms (1); none with `SYNC_FLUSH`",
@@ -299,22 +301,25 @@ mod tests {
                     Loss::Concurrent => "those of that time",
                     Loss::Uncopied => "those that the new master did not have yet",
                     Loss::SinceBackup => "those after the copy, if no other broker has them",
-                    Loss::Waiting => "delayed messages and timers that still wait",
+                    Loss::Waiting => {
+                        "delayed messages that still wait, and timers, also later ones"
+                    }
                 };
                 let pause = match pause {
                     Pause::No => "no",
                     Pause::WithAsyncFlush => "with `ASYNC_FLUSH`",
                     Pause::Yes => "yes",
                 };
-                let repeats = Vec::from_iter(repeats.iter().map(|repeat| match repeat {
-                    Repeat::Due => "due",
-                    Repeat::Invisible => "invisible",
-                    Repeat::Forgotten => "forgotten",
-                    Repeat::Unshared => "unshared",
+                let effects = Vec::from_iter(effects.iter().map(|effect| match effect {
+                    Effect::Due => "due",
+                    Effect::Invisible => "invisible",
+                    Effect::Forgotten => "forgotten",
+                    Effect::Unshared => "unshared",
+                    Effect::Mistimed => "mistimed",
                 }));
-                let repeats = if repeats.is_empty() { "none" } else { &repeats.join(", ") };
+                let effects = if effects.is_empty() { "none" } else { &effects.join(", ") };
                 let name = std::mem::take(&mut name);
-                rows += &format!("|{name} | {failure} | {loss} | {pause} | {repeats} |\n");
+                rows += &format!("|{name} | {failure} | {loss} | {pause} | {effects} |\n");
             }
         }
         rows

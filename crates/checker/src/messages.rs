@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::faults::{FaultKind, Faults};
-use crate::guarantees::{Failure, PROGRESS_DELAY_MS_MAX, Repeat, SETTLE_MS};
+use crate::guarantees::{Effect, Failure, PROGRESS_DELAY_MS_MAX, SETTLE_MS};
 use crate::{
     Anomaly, DamagedData, Delivery, Event, EventKind, Interval, MessageId, MessageKind, Position,
     Queue, SendOutcome, Violation,
@@ -168,8 +168,8 @@ impl<'a> Messages<'a> {
 
     /// True if a wrong clock can have given this write a delivery time after the end of the history.
     pub(crate) fn may_still_wait(&self, write: Interval, delay_ms: i64) -> bool {
-        let skew_ms = self.faults.clock_skew_ms(Interval(write.0, self.end));
-        self.faults.clock_skew_ms(write) > 0
+        let skew_ms = self.faults.mistiming_ms(Interval(write.0, self.end));
+        self.faults.mistiming_ms(write) > 0
             && write.1 + delay_ms + skew_ms + PROGRESS_DELAY_MS_MAX > self.end
     }
 
@@ -274,8 +274,10 @@ impl<'a> Messages<'a> {
     fn early_delivery(&self, id: MessageId, message: &Message<'_>) -> Option<Violation> {
         let at = message.read?.0;
         let early_ms = message.first_sent + message.delay_ms() - at;
-        let is_early = early_ms > self.faults.clock_skew_ms(Interval(message.first_sent, at));
-        (is_early && !self.has_damaged_time(message, at))
+        let is_early = early_ms > self.faults.mistiming_ms(Interval(message.first_sent, at));
+        let is_allowed = self.has_damaged_time(message, at)
+            && self.faults.config.allows(Failure::DamagedTimes, Effect::Mistimed);
+        (is_early && !is_allowed)
             .then(|| Anomaly::EarlyDelivery.of(id, at, format!("came {early_ms} ms early")))
     }
 
@@ -289,13 +291,11 @@ impl<'a> Messages<'a> {
         times.sort_unstable();
         times.resize(copies, self.end);
         let (first, last) = (times[writes.saturating_sub(1)], *times.last()?);
-        let (faults, life) = (self.faults, Interval(*first_sent, last));
-        let allows = |failure| faults.config.allows_repeat(failure, Repeat::Due);
+        let (work, life) = (Interval(message.nearly_due(), first), Interval(*first_sent, last));
         let is_allowed = *kind != MessageKind::Plain
-            && (faults.may_repeat_work(Interval(message.nearly_due(), first), last)
-                && copies <= writes * (1 + faults.causes_of(Repeat::Due, life).max(1))
-                || faults.clock_skew_ms(life) > 0 && allows(Failure::WrongClock)
-                || self.has_damaged_time(message, last) && allows(Failure::DamagedTimes));
+            && (copies <= writes.saturating_mul(self.faults.due_copies_max(work, life))
+                || self.has_damaged_time(message, last)
+                    && self.faults.config.allows(Failure::DamagedTimes, Effect::Due));
         let details =
             format!("({kind:?}) was sent {writes} times, but has {copies} copies: {positions:?}");
         (!is_allowed).then(|| Anomaly::DuplicateWrite.of(id, last, details))

@@ -50,7 +50,7 @@ pub enum Anomaly {
     Unavailable,
     /// The reply to a request has not reached a healthy client.
     LostReply,
-    /// Consumers had to pause without a failure that allows it.
+    /// Consumers had to pause without a failure that allows it, or for too long.
     NeedlessPause,
     /// A master has said that a queue ends before an acknowledged message.
     StaleRead,

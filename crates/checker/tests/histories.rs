@@ -32,7 +32,11 @@ fn a_loss_needs_a_failure_that_touches_the_message() {
         (Raft, LostMessage, "50 put 1 0, cut a, [cut|kill] b, final"),
         (Raft, LostMessage, "50 put 1 0, cut a, start a, [51|999] wipe b, final"),
         (Controller, LostMessage, "in-sync a [|b], 50 put 1 0, cut a, start a, final"),
-        (AsyncController, LostMessage, "50 put 1 0, [kill a|handover], final"),
+        (AsyncController, LostMessage, "50 put 1 0, [kill a|handover], elected b, final"),
+        (AsyncController, LostMessage, "50 put 1 0, kill b, start b, [51|999] elected b, final"),
+        (AsyncController, LostMessage, "50 put 1 0, kill b, start b, 60 [elected b|handover], final"),
+        (Single, SkippedMessage, "group, 50 put 1 0, 60 reset [55|45], final 1"),
+        (Single, SkippedMessage, "group, 50 put 1 0, [60 reset|], final 1"),
         (Single, SkippedMessage, "group, 50 put 1 0, cut a, start a, final [|1]"),
     ]);
 }
@@ -73,6 +77,9 @@ fn a_repeat_needs_a_cause() {
         (Single, DuplicateWrite, "timer 1 900, [900|9] kill a, start a, 901 read 1 0, read 1 1"),
         (Single, DuplicateWrite, "timer 1 5, 5 kill a, start a, read 1 0, read 1 1, [|read 1 2]"),
         (AsyncPair, DuplicateWrite, "timer 1 5, 5 cut [a|b], 6 read 1 0, read 1 1"),
+        (Single, DuplicateWrite, "put 1 0, back 1, retry 1 0, [back 1|], retry 1 1"),
+        (Single, DuplicateWrite, "put 1 0, back 1, [kill a|], start a, retry 1 0, retry 1 1"),
+        (Single, Redelivery, "put 1 0, back 1, retry 1 0, [|retry-commit 1], 9 retry 1 0"),
         (Single, Redelivery, "send 1, put 1 1, pop 1 0, ack 1, pop 1 1, ack 1, [|20 pop 1]"),
         (Single, Redelivery, "put 1 0, cut a, start a, 50 pop 1 0, ack 1, [cut|kill] a, 70 pop 1"),
         (Single, Redelivery, "reset, 9 put 1 0, pop 1 0, ack 1, [reset|], 20 pop 1 0"),
@@ -102,6 +109,9 @@ fn a_pause_or_an_outage_needs_a_cause() {
         (Single, NeedlessPause, "clock a 1, cut a, start a, [9|999] pause a"),
         (Single, NeedlessPause, "damage-last-run a, [|kill a, start a], 999 kill a, start a, pause a"),
         (AsyncController, NeedlessPause, "[kill a|handover], pause b"),
+        (Single, NeedlessPause, "cut a, start a, pause a, [36|50] pause-ends a"),
+        (Single, NeedlessPause, "cut a, start a, pause a, 30 [kill a, start a|handover], 66 pause-ends a"),
+        (Single, NeedlessPause, "cut a, start a, pause a, [30|90] isolate a 60, 130 pause-ends a"),
         (Single, Unavailable, "50 kill a, start a, [54|59] outage 50"),
         (AsyncPair, Unavailable, "50 kill [a|b], 99 outage 50"),
         (Raft, Unavailable, "50 kill a, [kill b|], 99 outage 50"),
@@ -173,26 +183,34 @@ fn events_of(verb: &str, arguments: &[&str], at: i64) -> Vec<EventKind> {
     let (topic, group, queue) = ("T".to_owned(), "G".to_owned(), ("T".to_owned(), 0));
     let sends = |kind| Sends { message, topic: "T".into(), order_key: Some(0), kind };
     let stores = |kind, position| vec![sends(kind), Acknowledged { message, position }];
-    let gets = |invisible| Delivered(Delivery { message, group: "G".into(), client: 1, position, invisible });
-    let whole = |event: fn(bool) -> EventKind| vec![event(false), event(true)];
+    let pulled = Delivery { message, group: "G".into(), client: 1, position, retry_offset: None, invisible: None };
+    let whole = |event: &dyn Fn(bool) -> EventKind| vec![event(false), event(true)];
+    let commits = |queue: Queue| vec![
+        Commits { group: "G".into(), queue: queue.clone(), offset: first },
+        CommitConfirmed { group: "G".into(), queue, offset: first, sent: at },
+    ];
     vec![match verb {
         "put" => return stores(MessageKind::Plain, position),
         "timer" => return stores(MessageKind::Timer(ms), None),
         "half" => return stores(MessageKind::Transaction, None),
-        "pull" => return vec![gets(None), Consumed { message, group }],
-        "delete" => return whole(|is_done| TopicDeletion { topic: "T".into(), is_done }),
-        "reset" => return whole(|is_done| OffsetsReset { group: "G".into(), topic: "T".into(), is_done }),
-        "handover" => return whole(|is_done| Operator { operation: Operation::Handover, is_done }),
+        "pull" => return vec![Delivered(pulled), Consumed { message, group }],
+        "delete" => return whole(&|is_done| TopicDeletion { topic: "T".into(), is_done }),
+        "reset" => return whole(&|is_done| OffsetsReset { group: "G".into(), topic: "T".into(), to: number(0).map(|it| it * 1000), is_done }),
+        "handover" => {
+            let mut events = whole(&|is_done| Operator { operation: Operation::Handover, is_done });
+            events.insert(1, Promoted { machine: "b".into() });
+            return events;
+        }
         "send" => sends(MessageKind::Plain),
         "fail" => NotAcknowledged { message, outcome: SendOutcome::of_code(second as i32), why: String::new() },
         "decide" => Decided { message, commits: true },
         "group" => GroupBegins { group, topic },
-        "pop" => gets(Some(Interval(at, at + 10_000))),
+        "pop" => Delivered(Delivery { invisible: Some(Interval(at, at + 10_000)), ..pulled }),
+        "back" => SendsBack { message, group },
+        "retry" => Delivered(Delivery { position: None, retry_offset: Some(second), ..pulled }),
         "ack" => AckConfirmed { message, group },
-        "commit" => return vec![
-            Commits { group: group.clone(), queue: queue.clone(), offset: first },
-            CommitConfirmed { group, queue, offset: first, sent: at },
-        ],
+        "commit" => return commits(queue),
+        "retry-commit" => return commits(("%RETRY%G".into(), 0)),
         "offset" | "slave-offset" => OffsetRead { group, queue, offset: first, sent: at, at_slave: verb != "offset" },
         "moved" => OffsetMoved { group, queue, from: first, to: second },
         "read" => Read { machine: "a".into(), messages: vec![(message, place(second))] },
@@ -200,6 +218,7 @@ fn events_of(verb: &str, arguments: &[&str], at: i64) -> Vec<EventKind> {
         "final" => FinalRead { topic, messages: (0..).map_while(number).map(|id| MessageId(id as u32)).collect() },
         "undone" => ChangeUndone { change: topic, made: Interval(first * 1000, first * 1000) },
         "outage" => Outage { since: first * 1000 },
+        "elected" => Promoted { machine },
         "pause" => PauseBegins { machine },
         "pause-ends" => PauseEnds { machine },
         "in-sync" => SyncStateSet { machines: arguments.iter().map(|it| it.to_string()).collect() },

@@ -20,11 +20,14 @@ use crate::servers::broker_at;
 const TAIL_LINES: usize = 60;
 /// Only this line of the log shows the pause after a possible loss.
 const PAUSE_LINE: &str = "get newer messages only after a pause";
+const PROMOTION_LINE: &str = "this broker is the master now";
 /// The next start lacks the facts about this run.
 const LAST_RUN_LINE: &str = "the next start may not notice a loss of messages";
 
 /// This module logs the end of a pause.
 const PAUSE_TARGET: &str = "skua_broker::tables::pause";
+/// This module logs each promotion.
+const ROLE_TARGET: &str = "skua_broker::broker::role_change";
 /// This module logs each decision of a controller.
 const CONTROLLER_TARGET: &str = "skua_node::controller::service";
 
@@ -33,7 +36,8 @@ static HISTORY_FILTER: LazyLock<Targets> = LazyLock::new(|| {
     let filter = std::env::var("LOG").unwrap_or_else(|_| "warn".to_owned());
     let filter: Targets = filter.parse().expect("LOG is a filter, such as info,skua_raft=debug");
     let level = filter.default_level().unwrap_or(LevelFilter::WARN).max(LevelFilter::WARN);
-    let targets = [PAUSE_TARGET, CONTROLLER_TARGET].map(|it| (it, level.max(LevelFilter::INFO)));
+    let targets =
+        [PAUSE_TARGET, ROLE_TARGET, CONTROLLER_TARGET].map(|it| (it, level.max(LevelFilter::INFO)));
     filter.with_default(level).with_targets(targets)
 });
 
@@ -148,6 +152,8 @@ impl Subscriber for LogRecorder {
                 EventKind::PauseBegins { machine }
             } else if target == PAUSE_TARGET {
                 EventKind::PauseEnds { machine }
+            } else if line.contains(PROMOTION_LINE) {
+                EventKind::Promoted { machine }
             } else if level <= Level::WARN {
                 EventKind::Logged { machine, text: line }
             } else {

@@ -72,8 +72,14 @@ fn record_delivery(cluster: &Cluster, word: &str) {
     let (message, _) = parse_word(word).unwrap_or_else(|| panic!("nobody has sent {word}"));
     let group = JAVA_GROUP.to_owned();
     // The driver does not report the broker name, so the position is unknown.
-    let delivery =
-        Delivery { message, group: group.clone(), client: 0, position: None, invisible: None };
+    let delivery = Delivery {
+        message,
+        group: group.clone(),
+        client: 0,
+        position: None,
+        retry_offset: None,
+        invisible: None,
+    };
     cluster.history.record(EventKind::Delivered(delivery));
     cluster.history.record(EventKind::Consumed { message, group });
 }

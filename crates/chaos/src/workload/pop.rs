@@ -63,6 +63,7 @@ impl PopConsumer {
                 group: group.to_owned(),
                 client: self.number,
                 position: (topic == TOPIC).then(|| Queue { replica_set, id }.at(offset)),
+                retry_offset: None,
                 invisible: Some(invisible),
             }));
             let fields = format!(

@@ -52,8 +52,14 @@ impl PullConsumer {
         for (message, record) in decode_messages(self.cluster, &answer) {
             let (group, position) =
                 (PULL_GROUP.to_owned(), Some(self.queue.at(record.queue_offset)));
-            let delivery =
-                Delivery { message, group: group.clone(), client: 0, position, invisible: None };
+            let delivery = Delivery {
+                message,
+                group: group.clone(),
+                client: 0,
+                position,
+                retry_offset: None,
+                invisible: None,
+            };
             history.record(EventKind::Delivered(delivery));
             history.record(EventKind::Consumed { message, group });
         }

@@ -65,9 +65,11 @@ impl AdminClient {
     /// Resets a group's offsets to the position of `back_ms` ago, or to the end of the topic.
     pub(crate) async fn reset_offsets(&self, group: &str, topic: &str, back_ms: Option<i64>) {
         let timestamp = back_ms.map_or(-1, |back| self.client.world.now().plus(-back).0);
+        let to = back_ms.map(|back| self.client.history.now() - back);
         let reset = |is_done| EventKind::OffsetsReset {
             group: group.to_owned(),
             topic: topic.to_owned(),
+            to,
             is_done,
         };
         self.client.history.note(reset(false));

@@ -147,7 +147,10 @@ pub(crate) async fn watch_sync_state_set(cluster: Rc<Cluster>) {
     let asked = request(RequestCode::ControllerGetSyncStateData, "").with_body(r#"["broker-a"]"#);
     let controllers = &cluster.servers.controllers;
     let mut nth = 0;
-    while !cluster.sending_ends.get() {
+    // In a drain, faults go on after the producers have left.
+    let have_faults_ended =
+        || client.history.events().iter().rev().any(|event| event.what == EventKind::FaultsEnd);
+    while !(cluster.sending_ends.get() && have_faults_ended()) {
         // A set can last for only a few milliseconds.
         let decided = client.history.controller_decided.notified();
         cluster.world().within(SYNC_STATE_POLL_MS, decided).await;

@@ -112,7 +112,11 @@ impl Client {
             Position { replica_set: 0, queue: message.queue_id, offset: message.queue_offset };
         let is_retry = message.topic.starts_with(RETRY_PREFIX)
             || message.property(POP_CK).is_some_and(is_retry_receipt);
-        self.note_body(group, &message.body, (!is_retry).then_some(position), invisible)
+        let retry_offset = (is_retry && invisible.is_none()).then_some(position.offset);
+        let (id, position) = (self.identify(&message.body)?, (!is_retry).then_some(position));
+        let delivery = self.delivery(group, id, position, invisible);
+        self.history.note(EventKind::Delivered(Delivery { retry_offset, ..delivery }));
+        Some(id)
     }
 
     fn note_body(
@@ -122,15 +126,20 @@ impl Client {
         position: Option<Position>,
         invisible: Option<Interval>,
     ) -> Option<MessageId> {
-        let (message, group, client) = (self.identify(body)?, group.to_owned(), self.number);
-        self.history.note(EventKind::Delivered(Delivery {
-            message,
-            group,
-            client,
-            position,
-            invisible,
-        }));
-        Some(message)
+        let id = self.identify(body)?;
+        self.history.note(EventKind::Delivered(self.delivery(group, id, position, invisible)));
+        Some(id)
+    }
+
+    fn delivery(
+        &self,
+        group: &str,
+        message: MessageId,
+        position: Option<Position>,
+        invisible: Option<Interval>,
+    ) -> Delivery {
+        let (group, client) = (group.to_owned(), self.number);
+        Delivery { message, group, client, position, retry_offset: None, invisible }
     }
 
     /// The message that has this body. Reports a body that nobody has sent.

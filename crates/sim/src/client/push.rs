@@ -446,6 +446,7 @@ async fn give_back(consumer: &PushConsumer, message: &Message, id: MessageId) {
             max_reconsume_times: Some(16),
         });
         let sent = client.history.now();
+        client.history.note(EventKind::SendsBack { message: id, group: habits.group.clone() });
         let answer = client.link.call(request, 5000).await;
         if answer.is_ok_and(|answer| answer.code == 0) {
             client.history.note(EventKind::SentBack {
