@@ -407,6 +407,9 @@ const EXTRAS: (u64, u64) = (4, 239_192);
 /// The same for the plans that aim at rare steps. These always have some of the extras, too.
 const RARE_STEPS: (u64, u64) = (7, 302_891);
 
+/// The same for the plans with another length of the pause after a possible loss.
+const OTHER_PAUSE: (u64, u64) = (4, 13_977);
+
 fn draw_independently<T: Copy>(seed: u64, rows: &[(T, u64, u64)]) -> impl Iterator<Item = T> {
     rows.iter().filter_map(move |&(item, odds, stream)| {
         Random(seed ^ Random(stream).number()).one_in(odds).then_some(item)
@@ -443,6 +446,10 @@ impl SimulationPlan {
         let dice = &mut Random(number ^ Random(EXTRAS.1).number());
         if dice.one_in(EXTRAS.0) || has_rare_steps {
             plan.draw_extras(dice);
+        }
+        let dice = &mut Random(number ^ Random(OTHER_PAUSE.1).number());
+        if dice.one_in(OTHER_PAUSE.0) {
+            plan.draw_pause(dice);
         }
         if is_short { plan.shortened() } else { plan }
     }
@@ -611,6 +618,15 @@ impl SimulationPlan {
         if self.faults.contains(&VoterGivenUp) {
             self.remove(CrashesInRecovery);
         }
+    }
+
+    fn draw_pause(&mut self, dice: &mut Random) {
+        use ConsumeMode::*;
+        // Consumers that pull may need the whole default, because a pull at a silent master lasts 30 s.
+        let has_pulls = self.has(Feature::ShortLivedTopic)
+            || self.groups.iter().any(|group| !matches!(group.mode, Pop | OrderedPop));
+        let ms = log_uniform(dice, if has_pulls { 35_000 } else { 100 }, 60_000);
+        self.conf += &format!("pauseAfterLossMillis={ms}\n");
     }
 
     /// Removes what the models of clients cannot do, and combinations that have no guarantees.

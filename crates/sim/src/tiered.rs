@@ -3,7 +3,7 @@
 //!
 //! A witness notes the master's log at random moments. At the end, each moment that the master has called
 //! copied must be restored with exactly that log. A broker on the newest restore must give the same
-//! messages as the master.
+//! messages as the master, also if that restore has met a crash or a failing disk.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -12,15 +12,19 @@ use std::sync::Arc;
 
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
+use skua_checker::EventKind;
 use skua_protocol::record::Record;
 use skua_protocol::{Millis, QueueId, RequestCode as Code, ResponseCode};
 use skua_seeds::Random;
-use skua_store::Store;
+use skua_store::disk::{CrashKind, DiskFaults};
+use skua_store::{Disk, IMPORT_MARKER_FILE, Store};
 
 use crate::bucket::BucketHealth;
 use crate::client::Client;
 use crate::client::producer::BULK_TOPIC;
 use crate::cluster::Cluster;
+use crate::damage::COMMIT_LOG;
+use crate::disk::{CallFault, FailingCalls};
 use crate::machine::{Machine, RunningBroker};
 use crate::plan::{Fault, Feature};
 use crate::retention::RetentionCheck;
@@ -227,6 +231,81 @@ fn finish<T: 'static>(
     world.finish(5 * WAIT_TIMEOUT_MS, future).context("a read or a tool does not end")?
 }
 
+/// Repeats a restore that has just succeeded, with up to three faults in random steps. Then the machine crashes.
+/// Returns true if a broker starts on what is left. That broker must have all messages.
+fn restore_with_faults(
+    cluster: &Cluster,
+    spare: &Rc<Machine>,
+    generation: Option<usize>,
+    took_ms: i64,
+    dice: &mut Random,
+) -> anyhow::Result<bool> {
+    use FailingCalls::*;
+    let (world, disk) = (&spare.host.world, &spare.host.disk);
+    let (stores, work) = (&cluster.route.site.ports.object_stores, disk.take_work());
+    let (mut faults, mut begins_ms) = (DiskFaults::default(), 0);
+    spare.lose_store();
+    for _ in 0..*dice.pick(&[1, 1, 2, 3]) {
+        match dice.below(8) {
+            0 => faults.write_fails_in = Some(dice.below(work.calls)),
+            1 => faults.sync_fails_in = Some(dice.below(work.syncs)),
+            2 => (faults.no_space, begins_ms) = (true, dice.below(took_ms as u64 + 1) as i64),
+            3 => spare.host.errors.set(Some(CallFault {
+                calls: *dice.pick(&[
+                    Opens,
+                    Reads,
+                    Writes,
+                    WholeReads,
+                    WholeWrites,
+                    Lists,
+                    Removals,
+                ]),
+                below: "/store".into(),
+                files: None,
+                one_in: *dice.pick(&[3, 10, 100]),
+                dice: Random(dice.number()),
+            })),
+            4 => stores.at(COPY_URL).health.set(BucketHealth::Flaky),
+            _ => faults.crash_in = Some(dice.below(work.calls)),
+        }
+    }
+    let is_flaky = matches!(stores.at(COPY_URL).health.get(), BucketHealth::Flaky);
+    let source = if is_flaky { " from a flaky bucket" } else { "" };
+    let story = format!("a restore{source} with {faults:?}, {:?}", spare.host.errors);
+    let own = spare.clone();
+    let result = finish(world, async move {
+        let until_crash = async {
+            own.host.world.sleep(begins_ms).await;
+            own.host.disk.set_faults(faults);
+            while !own.host.disk.is_down() {
+                own.host.world.sleep(100).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = until_crash => Ok(None),
+            result = own.restore_backup(generation, None) => Ok(Some(result)),
+        }
+    });
+    let result = result.context(story.clone())?.map(|it| it.map_err(|error| format!("{error:#}")));
+    cluster.note(EventKind::Note(format!("{story} ends with {result:?}")));
+    spare.host.errors.set(None);
+    stores.heal();
+    spare.crash(*dice.pick(&[CrashKind::Process, CrashKind::Power, CrashKind::Power]));
+
+    let has_succeeded = result.is_some_and(|it| it.is_ok());
+    if !has_succeeded && disk.list(COMMIT_LOG.as_ref())?.is_empty() {
+        return Ok(false);
+    }
+    spare.refusal.take();
+    spare.start();
+    let has_ended = || spare.running().is_some() || spare.refusal.borrow().is_some();
+    world.run_until(world.now().plus(WAIT_TIMEOUT_MS), has_ended);
+    let Some(why) = spare.refusal.take() else { return Ok(true) };
+    ensure!(!has_succeeded && why.contains(IMPORT_MARKER_FILE), "after {story}: {why}");
+    Ok(false)
+}
+
 fn check(cluster: &Rc<Cluster>, moments: &[LogSnapshot]) -> anyhow::Result<()> {
     let (world, stores) = (cluster.world(), &cluster.route.site.ports.object_stores);
     world.run_until(world.now().plus(WAIT_TIMEOUT_MS), || master(cluster).is_some());
@@ -245,6 +324,7 @@ fn check(cluster: &Rc<Cluster>, moments: &[LogSnapshot]) -> anyhow::Result<()> {
     let restore = |generation, time| {
         let spare = spare.clone();
         spare.lose_store();
+        spare.host.disk.take_work();
         finish(world, async move { spare.restore_backup(generation, time).await })
     };
     for moment in moments {
@@ -270,12 +350,22 @@ fn check(cluster: &Rc<Cluster>, moments: &[LogSnapshot]) -> anyhow::Result<()> {
     }
     // With several generations, the operator may have to choose.
     for generation in [None].into_iter().chain((0..generations).rev().map(Some)) {
+        let began = world.now();
         if let Err(error) = restore(generation, None) {
             ensure!(generations > 1, "the restore fails: {error:#}");
             continue;
         }
+        let (took_ms, own_dice) = (world.now().since(began), &mut Random(dice.0.rotate_left(32)));
+        if !own_dice.one_in(4)
+            && !restore_with_faults(cluster, &spare, generation, took_ms, own_dice)?
+        {
+            restore(generation, None).context("the restore after a failed one")?;
+        }
         spare.start();
         world.run_until(world.now().plus(WAIT_TIMEOUT_MS), || spare.running().is_some());
+        let running = spare.running().context("the restored broker does not start")?;
+        ensure!(running.broker.is_paused(), "the restored broker begins without a pause");
+        drop(running);
         let found = finish(world, consume_all(cluster.clone(), spare.clone()))?;
         if found.iter().zip(&expected).all(|(found, expected)| found.starts_with(expected)) {
             if cluster.plan.has(Feature::Retention) {
