@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use skua_checker::Anomaly::{self, *};
-use skua_checker::{DamagedData, Event, EventKind, Operation, ShutdownKind, Violation};
+use skua_checker::{DamagedData, Event, EventKind, Impairment, Operation, ShutdownKind, Violation};
 use skua_sim::plan::{BrokerTopology, ConsumeMode, Fault, Feature, SimulationPlan};
 use skua_sim::run::{RunOutcome, run};
 
@@ -135,6 +135,35 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         },
     },
     KnownFault {
+        name: "a repair without a checkpoint takes damage for a torn tail",
+        seed: Some(32622),
+        anomalies: &[NoRecovery],
+        matches: |it| {
+            let is_repair = |what: &EventKind| matches!(what, EventKind::Note(text) if text.contains("the repair ends with Ok"));
+            it.says("the last copy: an intact message is not served")
+                && it.events.iter().filter(|event| is_repair(&event.what)).any(|repair| {
+                    let since = it.violation.at - repair.at;
+                    it.logged(since, -since, "tail of the commit log")
+                })
+        },
+    },
+    KnownFault {
+        name: "a drain overlooks a group that has no offset and no heartbeat since a restart",
+        seed: None,
+        anomalies: &[SkippedMessage],
+        matches: |it| {
+            let is_end = |what: &EventKind| matches!(what, EventKind::Note(text) if text.contains("can be switched off"));
+            let commits = |what: &EventKind| matches!(what, EventKind::Commits { group, .. } if it.says(group));
+            let mut pulling = it.plan.groups.iter().filter(|group| group.mode != ConsumeMode::Pop);
+            pulling.any(|group| it.says(&group.name))
+                && !it.has(EVER, EVER, commits)
+                && it.events.iter().filter(|event| is_end(&event.what)).any(|end| {
+                    let until = end.at - it.violation.at;
+                    it.has(30_000 - until, until, |what| matches!(what, EventKind::Started { .. }))
+                })
+        },
+    },
+    KnownFault {
         name: "a drain creates a topic again that was just deleted",
         seed: Some(60005000000000271),
         anomalies: &[LostChange],
@@ -184,7 +213,9 @@ const KNOWN_FAULTS: &[KnownFault] = &[
             let faults = [Fault::FileDamage, Fault::FileLost, Fault::CallsFail];
             (faults.iter().any(|fault| it.plan.faults.contains(fault))
                 || it.plan.has(Feature::FlakyDisks))
-                && it.says("has deadlines, and waits for a sync of /store/commitlog")
+                && ["commitlog", "members"].iter().any(|file| {
+                    it.says(&format!("has deadlines, and waits for a sync of /store/{file}"))
+                })
         },
     },
     KnownFault {
@@ -233,13 +264,92 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         },
     },
     KnownFault {
+        name: "a replica that cannot empty a deleted topic serves its old messages",
+        seed: Some(58604),
+        anomalies: &[AbortedRead],
+        matches: |it| {
+            it.says("was deleted with its topic")
+                && it.logged(10_000, 0, "the queues of a deleted topic are not empty")
+        },
+    },
+    KnownFault {
+        name: "a broker whose log was truncated at its first file serves no older messages",
+        seed: Some(31855),
+        anomalies: &[FailedCommand],
+        matches: |it| {
+            it.says("OFFSET_TOO_SMALL")
+                && it.logged(EVER, 0, "the commit log is truncated")
+                && it.logged(EVER, 0, "consume queue has a gap")
+        },
+    },
+    KnownFault {
+        name: "a refilled slave becomes master without the ends of expired queues",
+        seed: Some(47988),
+        anomalies: &[NoConvergence],
+        matches: |it| {
+            it.says("the queues differ")
+                && it.events.iter().any(|event| {
+                    let since = it.violation.at - event.at;
+                    matches!(event.what, EventKind::Promoted { .. })
+                        && it.logged(since + 2000, -since, "the store was set aside")
+                })
+        },
+    },
+    KnownFault {
+        name: "a replaced master sends a consumer back",
+        seed: Some(55025),
+        anomalies: &[OffsetRewind],
+        matches: |it| {
+            it.plan.brokers == BrokerTopology::Controlled
+                && it.says("is sent from")
+                && it.has(10_000, 0, |what| matches!(what, EventKind::Promoted { .. }))
+                && it.logged(0, 10_000, "two connected brokers have the same name and id")
+        },
+    },
+    KnownFault {
+        name: "a slave that starts while its master is cut off finds it only after its next registration",
+        seed: Some(51351),
+        anomalies: &[Unavailable],
+        matches: |it| {
+            let has_restarted_in = |cut: &Event| match &cut.what {
+                EventKind::Impaired { machine, how: Impairment::Network, ms } => {
+                    let since = it.violation.at - cut.at;
+                    since - ms < 1000
+                        && it.has(since, ms - since, |what| matches!(what, EventKind::Started { machine: other } if other != machine))
+                }
+                _ => false,
+            };
+            it.plan.brokers == BrokerTopology::Pair
+                && it.events.iter().filter(|cut| cut.at < it.violation.at).any(has_restarted_in)
+        },
+    },
+    KnownFault {
+        name: "a broker that has lost power in a handover needs long to leave its role to the old master",
+        seed: Some(30175),
+        anomalies: &[Unavailable],
+        matches: |it| {
+            it.is_near(Operation::Handover)
+                && it.logged(0, 5000, "leaves the role of master to one with more records")
+        },
+    },
+    KnownFault {
+        name: "a reply fails after a handover in a pair",
+        seed: Some(58792),
+        anomalies: &[LostReply],
+        matches: |it| {
+            it.plan.brokers == BrokerTopology::AsyncPair
+                && it.is_near(Operation::Handover)
+                && it.logged(5000, 0, "reply not delivered error=no answer")
+        },
+    },
+    KnownFault {
         name: "a master whose disk stalls keeps its role",
-        seed: None,
+        seed: Some(56437),
         anomalies: &[Unavailable],
         matches: |it| {
             it.events.windows(2).any(|pair| match (&pair[0].what, &pair[1].what) {
                 (EventKind::Impaired { machine, ms, .. }, EventKind::Note(text)) => {
-                    text.starts_with("only syncs below")
+                    (text.starts_with("only syncs below") || text == "only the thread raft-sync")
                         && it.says(machine)
                         && pair[0].at < it.violation.at + 5000
                         && it.violation.at < pair[0].at + ms
