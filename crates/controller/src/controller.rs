@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use skua_coverage::mark;
 use skua_protocol::body::SyncStateSet;
 use skua_protocol::request::BrokerHeartbeat;
 use skua_protocol::service::ConnectionId;
@@ -127,6 +128,7 @@ impl Controller {
             let election = self.election(name, now);
             let master = election.choose(set, ElectionTrigger::Automatic).ok();
             if election.is_outdated(set) {
+                mark!("the brokers have later epochs than the table, so they are adopted");
                 let BrokerSet { cluster, replicas, last_id, replica_set_id, .. } = set.clone();
                 let adopted = BrokerSet {
                     cluster,
@@ -138,6 +140,7 @@ impl Controller {
                 };
                 changed.push((name.clone(), adopted));
             } else if master != set.master {
+                mark!("a master is lost, or a missing one is elected");
                 let mut set = set.clone();
                 set.set_master(master);
                 changed.push((name.clone(), set));
@@ -156,6 +159,7 @@ impl Controller {
     /// After a pause, heartbeats wait unread in the sockets. So the silence does not count.
     fn notice_pause(&mut self, now: Millis) {
         if now.since(std::mem::replace(&mut self.ran_at, now)) > STALL_THRESHOLD_MS {
+            mark!("the silence during a stall of the controller does not count");
             self.liveness.listens_since = now;
         }
     }
@@ -175,6 +179,7 @@ impl Controller {
         }
         let mut heard = self.liveness.all_alive(name, now);
         let (id, contact) = heard.find(|(id, _)| *id > 0 && !set.replicas.contains_key(id))?;
+        mark!("a running broker joins an adopted set");
         let mut set = set.clone();
         set.add(id, &contact.address, "").ok().map(|()| set)
     }
@@ -195,12 +200,14 @@ impl Controller {
         let mut set = self.existing_or_new(cluster, name)?;
         check_text("registerCheckCode", check_code)?;
         if set.replicas.get(&id).is_some_and(|replica| replica.check_code == check_code) {
+            mark!("a broker gets the same id again");
             return Ok(());
         }
         let is_new = set.last_id == 0;
         // An empty broker must not become the first master of brokers that have messages.
         let has_others = is_new && self.liveness.all_alive(name, now).next().is_some();
         if has_others || set.is_adopted && set.master_epoch == 0 {
+            mark!("a new broker waits until the ids of the others are known");
             return Err(ControllerError::IdsUnknown);
         }
         if id <= set.last_id || is_new && id != 1 {
@@ -243,6 +250,7 @@ impl Controller {
         }
         let is_gone = |master| master == id || self.liveness.is_lost(name, master, now);
         if set.master.is_some_and(is_gone) {
+            mark!("a registration ends the epoch of a master that has restarted or is lost");
             set.master = None;
             set.set_master(self.election(name, now).choose(&set, ElectionTrigger::Automatic).ok());
         }
@@ -290,6 +298,7 @@ impl Controller {
             return Err(ControllerError::NotAltered("it has these members already"));
         }
         if set.master != Some(master) {
+            mark!("a former master cannot change the sync-state set");
             return Err(ControllerError::NotMaster(master));
         }
         if set.master_epoch != master_epoch {
@@ -299,6 +308,7 @@ impl Controller {
             });
         }
         if set.in_sync_epoch != given {
+            mark!("a change of an older sync-state set is refused");
             return Err(ControllerError::InSyncEpoch { current: set.in_sync_epoch, given });
         }
         for &id in &members {
@@ -306,6 +316,7 @@ impl Controller {
                 return Err(ControllerError::UnknownReplica(id));
             }
             if self.liveness.is_lost(name, id, now) {
+                mark!("a lost replica cannot be in the sync-state set");
                 return Err(ControllerError::DeadReplica(id));
             }
         }

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use skua_coverage::mark;
 use skua_protocol::Millis;
 
 use crate::error::ControllerError;
@@ -84,7 +85,8 @@ impl Election<'_> {
             let is_allowed = self.allows_unclean && set.in_sync.iter().all(is_lost);
             self.best(set, |id| is_allowed && set.replicas.contains_key(&id))
         };
-        let chosen = clean.or(asker.filter(|id| set.in_sync.contains(id))).or_else(unclean);
+        let chosen = clean.or(asker.filter(|id| set.in_sync.contains(id)));
+        let chosen = chosen.or_else(|| unclean().inspect(|_| mark!("an election is unclean")));
         chosen
             .ok_or(ControllerError::NotElected("no member of the sync-state set sends heartbeats"))
     }

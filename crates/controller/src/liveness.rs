@@ -98,6 +98,7 @@ impl BrokerLiveness {
             && contact.is_alive(now)
             && matches!(contact.link, ConnectionState::Open(newer) if newer > on)
         {
+            skua_coverage::mark!("a late heartbeat on an old connection is ignored");
             return;
         }
         let timeout_ms = beat.heartbeat_timeout_millis.filter(|ms| *ms > 0);

@@ -489,7 +489,7 @@ impl Connection {
         if self.shared().proxies.include(from.ip()) {
             self.link().set_proxied_addr(source);
         } else if !self.shared().preamble_warned.swap(true, Relaxed) {
-            tracing::warn!(%from, "a PROXY preamble is ignored; if a proxy sends it, name its address in proxyProtocolFrom");
+            skua_coverage::warn!(%from, "a PROXY preamble is ignored; if a proxy sends it, name its address in proxyProtocolFrom");
         }
     }
 

@@ -172,7 +172,7 @@ impl ConnectionHandle {
         let gone = outbox.add(self.holder(), bytes as u64, wall_clock())?;
         if let Some(first) = gone.first() {
             let (closed, holder) = (gone.len(), first.owner());
-            tracing::warn!(
+            skua_coverage::warn!(
                 closed,
                 %holder,
                 "connections closed, because their clients do not read what the server sends them"

@@ -197,7 +197,7 @@ async fn accept(listener: TcpListener, shared: Arc<TransportState>, local_addr: 
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => continue,
             Err(error) => {
                 if !std::mem::replace(&mut is_failing, true) {
-                    tracing::error!(%local_addr, %error, "cannot accept connections");
+                    skua_coverage::error!(%local_addr, %error, "cannot accept connections");
                 }
                 tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
@@ -213,7 +213,7 @@ async fn accept(listener: TcpListener, shared: Arc<TransportState>, local_addr: 
             RemotingMetrics::add(&shared.metrics.connections_refused, 1);
             if !std::mem::replace(&mut is_refusing, true) {
                 let open_files_max = descriptors::max();
-                tracing::warn!(%local_addr, %remote_addr, open, limit, open_files_max, "connection refused: limit reached");
+                skua_coverage::warn!(%local_addr, %remote_addr, open, limit, open_files_max, "connection refused: limit reached");
             }
             continue;
         }

@@ -177,7 +177,7 @@ impl MemoryPool {
             queue.warned = Some(Instant::now());
             drop(queue);
             let (pool, limit) = (self.name, self.limit);
-            tracing::warn!(
+            skua_coverage::warn!(
                 pool,
                 limit,
                 "clients are slowed down, because a pool of memory is full. The pools grow with the \

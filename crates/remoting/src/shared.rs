@@ -124,7 +124,7 @@ impl TransportState {
             });
             if let Some(first) = gone.first() {
                 let (closed, holder) = (gone.len(), first.holder());
-                tracing::warn!(
+                skua_coverage::warn!(
                     closed,
                     %holder,
                     limit,
@@ -162,7 +162,7 @@ impl TransportState {
             *refused = Some((now + EVICTION_SCAN_INTERVAL_MS, holder.clone()));
             return false;
         };
-        tracing::warn!(closed = gone.len(), holder = %largest, "connections closed for others");
+        skua_coverage::warn!(closed = gone.len(), holder = %largest, "connections closed for others");
         gone.iter().for_each(|link| link.close());
         true
     }

@@ -67,7 +67,7 @@ impl Protocol {
             logged.is_none() && logged.replace(Instant::now()).is_none()
         };
         if is_due {
-            tracing::warn!(%client, "{}", self.advice());
+            skua_coverage::warn!(%client, "{}", self.advice());
         }
         // An error means that the client is gone.
         let _ = timeout(RESPONSE_TIMEOUT, self.answer(socket)).await;

@@ -202,7 +202,9 @@ async fn operate(cluster: &Cluster, has_faults: Rc<Cell<bool>>) {
     world.sleep(world.between(0, plan.faulty_ms / 4)).await;
     loop {
         let ms = if has_faults.get() { world.between(1, plan.faulty_ms) } else { DRAIN_TIMEOUT_MS };
-        if world.within(ms, command(&tool, &options)).await.flatten().is_some() {
+        let limit_ms = (has_faults.get() && world.one_in(4)).then_some(ms / 2);
+        let limited = DrainOptions { limit_ms, ..options.clone() };
+        if world.within(ms, command(&tool, &limited)).await.flatten().is_some() {
             return;
         }
         cluster.note(EventKind::Note("the drain has stopped".to_owned()));

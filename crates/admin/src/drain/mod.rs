@@ -21,6 +21,7 @@ mod wait;
 use std::collections::BTreeSet;
 
 use serde::Serialize;
+use skua_coverage::mark;
 use skua_protocol::body::{
     DataVersion, PERM_READ, PERM_WRITE, RouteData, SubscriptionGroupConfig, TopicConfig,
 };
@@ -216,11 +217,15 @@ impl<'a> BrokerDrain<'a> {
             let (round_start, stage) = (runtime.monotonic(), self.stage);
             let mut status = match self.round().await {
                 Ok(status) => status,
-                Err(StopReason::Retry(failure)) => DrainStatus {
-                    waits: vec![DrainBlocker::unknown(&failure)],
-                    ..DrainStatus::default()
-                },
-                Err(StopReason::Fatal(failure)) => return Err(self.stopped(&failure.plain())),
+                Err(StopReason::Retry(failure)) => {
+                    mark!("a round has failed, so the next one tries again");
+                    let waits = vec![DrainBlocker::unknown(&failure)];
+                    DrainStatus { waits, ..DrainStatus::default() }
+                }
+                Err(StopReason::Fatal(failure)) => {
+                    mark!("a drain gives up, because it is denied or undone");
+                    return Err(self.stopped(&failure.plain()));
+                }
             };
             status.stage = self.stage;
             status.waits.sort_by_key(|wait| wait.kind);
@@ -233,6 +238,7 @@ impl<'a> BrokerDrain<'a> {
             report(&status);
             let now = runtime.monotonic();
             if self.options.limit_ms.is_some_and(|limit| now.since(start) >= limit) {
+                mark!("a drain gives up, because its time is over");
                 let first = status.waits.first().map(|it| format!(" ({})", it.text));
                 return Err(self.stopped(&format!("the time is over{}", first.unwrap_or_default())));
             }
@@ -266,7 +272,9 @@ impl<'a> BrokerDrain<'a> {
         let mut record =
             DrainRecord { id: self.servers.0.now().0, revision, ..DrainRecord::default() };
         record.is_rebuilt = broker.markers().next().is_some();
-        if !record.is_rebuilt {
+        if record.is_rebuilt {
+            mark!("the record of a drain is rebuilt from its marker");
+        } else {
             let read_only = broker.producer_topics().filter(|topic| !topic.is_writable());
             record.read_only = read_only.map(|topic| topic.topic_name.clone()).collect();
             for addr in &broker.members {
@@ -321,6 +329,7 @@ impl<'a> BrokerDrain<'a> {
         if self.master.process != broker.process() {
             self.master = MasterState { process: broker.process(), ..MasterState::default() };
             if record.stage == DrainStage::Drained && !record.has_left {
+                mark!("a drained broker is checked again");
                 self.master.backlog = Backlog::of_drained();
             }
         }
@@ -353,6 +362,7 @@ impl<'a> BrokerDrain<'a> {
                 Ok(())
             }
             Err(StopReason::Retry(failure)) => {
+                mark!("a step has failed, and the other steps go on");
                 waits.push(DrainBlocker::unknown(&failure));
                 Ok(())
             }
@@ -412,6 +422,7 @@ impl<'a> BrokerDrain<'a> {
             let runtime =
                 if is_slave { servers.runtime(&addr).await? } else { broker.runtime.clone() };
             if is_slave && is_master(&runtime, &config) {
+                mark!("a drain waits while two members work as master");
                 let text = format!("{addr} also works as master of {}", broker.name);
                 waits.push(DrainBlocker::new(BlockerKind::Unknown, text));
             }
@@ -535,13 +546,17 @@ impl<'a> BrokerDrain<'a> {
             DrainStage::Emptying if is_proof && master.was_empty => DrainStage::ReadOnly,
             DrainStage::ReadOnly if is_proof && master.was_empty => DrainStage::Closed,
             // A read-only broker refuses the messages that consumers send back.
-            DrainStage::ReadOnly if is_ready && needs_retries => DrainStage::Emptying,
+            DrainStage::ReadOnly if is_ready && needs_retries => {
+                mark!("a read-only broker is opened again for retries");
+                DrainStage::Emptying
+            }
             DrainStage::Closed | DrainStage::Drained if is_proof && master.was_empty => {
                 DrainStage::Drained
             }
             DrainStage::Closed | DrainStage::Drained
                 if found.iter().any(DrainBlocker::has_messages) =>
             {
+                mark!("a closed broker is opened again for its consumers");
                 DrainStage::ReadOnly
             }
             stage => stage,

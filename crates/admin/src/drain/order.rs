@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use skua_coverage::mark;
 use skua_protocol::Millis;
 use skua_protocol::body::{PERM_READ, PERM_WRITE, QueueData, RouteData, TopicConfig};
 use skua_protocol::names::ORDER_TOPIC_CONFIG;
@@ -218,7 +219,7 @@ impl TopicHandovers {
             if is_undo || !hand_over.is_done {
                 by_successor.entry(hand_over.successor.clone()).or_default().push(topic.clone());
             } else if let Some(own) = broker.topic(topic).filter(|it| it.is_writable()) {
-                // A new master can lack the change that has closed the topic.
+                mark!("a new master lacks the change that has closed an ordered topic");
                 reopened.push(with_perm(own, own.perm & !PERM_WRITE));
             }
         }
@@ -231,6 +232,7 @@ impl TopicHandovers {
         for (name, topics) in by_successor {
             let has_master = registry.get(&name).is_some_and(|it| it.has_master());
             if is_undo && options.accepts_reordering && !has_master {
+                mark!("an undo gives up a successor that is down");
                 for topic in topics {
                     if record.hand_overs.remove(&topic).is_some_and(|it| !it.is_done) {
                         record.closed_copies.entry(name.clone()).or_default().insert(topic);
@@ -248,7 +250,7 @@ impl TopicHandovers {
                 let (TopicHandover { is_merge, is_back, .. }, list) =
                     (&before.hand_overs[&topic], before.order_lists.get(&topic));
                 let Some((own, other)) = broker.topic(&topic).zip(successor.topic(&topic)) else {
-                    // An operator has deleted the topic.
+                    mark!("an operator has deleted a topic during its handover");
                     record.hand_overs.remove(&topic);
                     continue;
                 };

@@ -145,8 +145,12 @@ impl DrainRecord {
         let is_current = stored.map_or(self.revision == 0, |(stored, _)| {
             stored.revision == self.revision && (stored.id == self.id || !self.is_of(broker))
         });
-        let text = || format!("the record of the drain of {} has just changed", broker.name);
-        if is_current { Ok(()) } else { Err(AdminError::other(text())) }
+        if is_current {
+            return Ok(());
+        }
+        skua_coverage::mark!("a step ends, because the record has changed since it was read");
+        let name = &broker.name;
+        Err(AdminError::other(format!("the record of the drain of {name} has just changed")))
     }
 
     /// Saves a change. The record stays as it was if that fails.

@@ -69,8 +69,8 @@ impl QueueCursor {
                 ..PullMessage::default()
             });
             let answer = servers.call(&broker.addr, request).await?;
-            // Held messages count as not scanned yet.
             if answer.command.code == ResponseCode::ServiceNotAvailable as i32 {
+                skua_coverage::mark!("held messages count as not scanned yet");
                 break;
             }
             let Ok(header) = answer.header::<PullMessageResponse>() else {

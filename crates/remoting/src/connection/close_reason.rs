@@ -58,7 +58,7 @@ impl Connection {
         let client = self.peer.remote_addr();
         match end {
             CloseReason::TlsUnready(error) => {
-                tracing::error!(%client, %error, "a client wants TLS, which cannot be served");
+                skua_coverage::error!(%client, %error, "a client wants TLS, which cannot be served");
             }
             CloseReason::TlsRefused
             | CloseReason::PlainRefused
@@ -66,12 +66,14 @@ impl Connection {
             | CloseReason::HandshakeTime(_) => {
                 RemotingMetrics::add(&metrics.tls_failures, 1);
                 RemotingMetrics::add(&metrics.bad_input, 1);
-                tracing::warn!(%client, cause = %end, "connection closed");
+                skua_coverage::warn!(%client, cause = %end, "connection closed");
             }
-            CloseReason::Stalled(_) => tracing::warn!(%client, cause = %end, "connection closed"),
+            CloseReason::Stalled(_) => {
+                skua_coverage::warn!(%client, cause = %end, "connection closed");
+            }
             CloseReason::Frame(_) | CloseReason::Preamble(_) => {
                 RemotingMetrics::add(&metrics.bad_input, 1);
-                tracing::warn!(%client, cause = %end, "connection closed");
+                skua_coverage::warn!(%client, cause = %end, "connection closed");
             }
             CloseReason::WrongPort(_) => RemotingMetrics::add(&metrics.bad_input, 1),
             CloseReason::Idle(_) => {

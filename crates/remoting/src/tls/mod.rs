@@ -173,7 +173,7 @@ impl ServerTls {
             .with_safe_default_protocol_versions()?;
         let mandatory = client_auth == ClientAuth::Require;
         if mandatory && !*check_clients {
-            tracing::warn!(
+            skua_coverage::warn!(
                 "every certificate of a client is accepted: set tls.server.authClient=true"
             );
         }

@@ -6,6 +6,8 @@ use skua_sim::drain::{plan_of, run};
 use skua_sim::plan::{BrokerTopology, ConsumeMode, SimulationPlan};
 use skua_sim::planted::InjectedBug;
 
+use crate::marks::MarkReport;
+
 const MODES: [BrokerTopology; 6] = [
     BrokerTopology::Single,
     BrokerTopology::Pair,
@@ -19,9 +21,15 @@ const LINES: usize = 40;
 
 #[test]
 fn a_drain_ends_and_never_while_a_message_waits() {
-    skua_seeds::each(MODES.len() as u64, |seed| {
+    search(MODES.len() as u64);
+}
+
+pub(crate) fn search(seeds: u64) {
+    let reached = MarkReport::default();
+    skua_seeds::each(seeds, |seed| {
         let plan = plan_of(MODES[seed as usize % MODES.len()], seed);
         let outcome = run(&plan);
+        reached.print_new(seed);
         let text = outcome.history.text();
         if skua_seeds::number("SEED").is_some() {
             println!("{plan:#?}\n{text}");

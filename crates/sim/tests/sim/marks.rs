@@ -7,9 +7,11 @@ use std::sync::Mutex;
 
 use skua_coverage::{MARKS, Mark};
 
-use crate::seeds;
+use crate::{drain, seeds};
 
 const SEEDS: u64 = 60_000;
+/// The histories of `seeds` undo each drain, so these are needed for its last steps.
+const DRAIN_SEEDS: u64 = 1000;
 const EXCEPTIONS: &str = include_str!("unreached_marks.txt");
 
 /// The file of a mark, and the start of its last text. It has no line number, because these change often.
@@ -41,6 +43,7 @@ impl MarkReport {
 #[ignore = "takes hours; `./test seeds` runs it"]
 fn the_long_search_reaches_every_mark() {
     seeds::search(SEEDS);
+    drain::search(DRAIN_SEEDS);
     let (exceptions, mut missed) = (exceptions(), BTreeSet::new());
     for mark in MARKS.iter() {
         let name = name(mark);
