@@ -19,8 +19,9 @@ const LONG_POLL_MS_MAX: i64 = 30_000;
 struct Progress<'a> {
     deliveries: Vec<(i64, &'a Delivery)>,
     consumed: Option<i64>,
-    /// When consumers have returned it, and the last time that a broker has confirmed that.
+    /// The times at which consumers have sent the message back.
     send_backs: Vec<i64>,
+    /// The last of these requests that a broker has confirmed.
     sent_back: Option<Interval>,
     confirmed_acks: Vec<i64>,
     renewals_in_doubt: usize,

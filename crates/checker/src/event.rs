@@ -161,7 +161,7 @@ pub enum EventKind {
         message: MessageId,
         group: String,
     },
-    /// The broker has confirmed that.
+    /// The broker has confirmed the return of a message.
     SentBack {
         message: MessageId,
         group: String,

@@ -58,10 +58,11 @@ pub(crate) struct Faults<'a> {
     /// When which file of a pair began to say "master" or "slave".
     roles: Vec<(i64, &'a str, bool)>,
     sync_state_sets: Vec<(Interval, &'a [String])>,
-    /// When a broker has become master. A pause also shows that, because it is a step of a promotion.
+    /// The times of promotions. The start of a pause also counts, because it is a step of a promotion.
     promotions: Vec<i64>,
-    /// When a broker has begun a pause, and when one has ended a pause.
+    /// The start times of pauses.
     pause_begins: Vec<i64>,
+    /// The end times of pauses.
     pause_ends: Vec<i64>,
 }
 
@@ -435,7 +436,7 @@ impl<'a> Faults<'a> {
         failures.into_iter().flatten().any(|failure| self.config.allows_pause(failure))
     }
 
-    /// The time by which the pause that ends at `end` had to end. `None` if it had ended before.
+    /// The deadline of the pause that ends at `end`. `None` if a broker has ended this pause before.
     pub(crate) fn pause_deadline(&self, end: i64) -> Option<i64> {
         let began = *self.pause_begins.iter().rfind(|began| **began <= end)?;
         if self.pause_ends.iter().any(|earlier| (began..end).contains(earlier)) {
