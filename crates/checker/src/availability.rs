@@ -71,6 +71,16 @@ fn needless_outage(faults: &Faults<'_>, outage: Interval) -> Option<Violation> {
                 || faults
                     .sync_state_sets(Interval(from, from + ms))
                     .all(|set| set.iter().any(|machine| !faulty.contains(&**machine)));
+            // The start of a broker waits for a silent object store.
+            let mut lately = faults.during(Interval(from - faults.config.bucket_wait_ms, from));
+            let may_be_starting = |it: &Fault<'_>| {
+                matches!(it.kind, FaultKind::Down(_))
+                    && faults.config.is_broker(it.machine)
+                    && !faulty.contains(it.machine)
+            };
+            if tolerated > 0 && lately.any(may_be_starting) {
+                return None;
+            }
             let Interval(since, until) = outage;
             (faulty.is_empty() || faulty.len() <= tolerated && has_successor).then(|| {
                 let details = format!("no send from {since} to {until} ms; faulty: {faulty:?}");

@@ -497,10 +497,17 @@ impl<'a> Faults<'a> {
         let delays = self.all.iter().filter(|it| {
             matches!(it.kind, FaultKind::Impaired(_) | FaultKind::Down(ShutdownKind::PowerCut))
         });
+        let mut silent_since = None;
         delays.fold(sent + LATENCY_MS_MAX, |until, Fault { time, .. }| {
-            // TCP doubles its pauses, so a connection can stay silent for twice as long as its path.
-            let end = time.1 + (time.1 - time.0) + LATENCY_MS_MAX;
-            if time.0 <= until { until.max(end) } else { until }
+            // TCP doubles its pauses, so a connection can stay silent for twice as long as its path. A
+            // second fault can drop the next attempt, and the pause then doubles again.
+            let since = silent_since.unwrap_or(time.0);
+            let end = time.1 + (time.1 - since) + LATENCY_MS_MAX;
+            if time.0 > until || end <= sent + LATENCY_MS_MAX {
+                return until;
+            }
+            silent_since = Some(since);
+            until.max(end)
         })
     }
 

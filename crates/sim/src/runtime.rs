@@ -302,7 +302,16 @@ impl RpcState {
         Ok(connection)
     }
 
-    async fn call(&self, addr: &str, request: Command, ms: i64) -> Result<Command, SimCallError> {
+    async fn call(
+        &self,
+        addr: &str,
+        mut request: Command,
+        ms: i64,
+    ) -> Result<Command, SimCallError> {
+        // The simulation has no signatures, but the handler of this request reads the sender's name.
+        if request.code == RequestCode::RelayToProducer as i32 {
+            request.fields.push("AccessKey", "brokers");
+        }
         let (to, world) = (
             self.shared.ports.network.lookup(addr).map_err(|_| SimCallError::Refused)?,
             self.shared.world(),

@@ -135,16 +135,12 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         },
     },
     KnownFault {
-        name: "a repair without a checkpoint takes damage for a torn tail",
-        seed: Some(32622),
-        anomalies: &[NoRecovery],
+        name: "a damaged broker id needs an operator",
+        seed: None,
+        anomalies: &[NoConvergence],
         matches: |it| {
-            let is_repair = |what: &EventKind| matches!(what, EventKind::Note(text) if text.contains("the repair ends with Ok"));
-            it.says("the last copy: an intact message is not served")
-                && it.events.iter().filter(|event| is_repair(&event.what)).any(|repair| {
-                    let since = it.violation.at - repair.at;
-                    it.logged(since, -since, "tail of the commit log")
-                })
+            it.logged(EVER, 0, "the controller does not know broker id")
+                && it.has(EVER, 0, |what| matches!(what, EventKind::Note(text) if text.ends_with("of /store/brokerIdentity")))
         },
     },
     KnownFault {
@@ -192,7 +188,13 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         matches: |it| {
             let has_lost_answer = it.plan.brokers == BrokerTopology::Proxied
                 && it.says("(Plain)")
-                && it.has(35_000, 0, |what| matches!(what, EventKind::WentDown { .. }));
+                && it.has(35_000, 0, |what| {
+                    matches!(
+                        what,
+                        EventKind::WentDown { .. }
+                            | EventKind::Impaired { how: Impairment::Network, .. }
+                    )
+                });
             has_lost_answer || it.says("{0/") && it.says(", 1/")
         },
     },
@@ -264,15 +266,6 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         },
     },
     KnownFault {
-        name: "a replica that cannot empty a deleted topic serves its old messages",
-        seed: Some(58604),
-        anomalies: &[AbortedRead],
-        matches: |it| {
-            it.says("was deleted with its topic")
-                && it.logged(10_000, 0, "the queues of a deleted topic are not empty")
-        },
-    },
-    KnownFault {
         name: "a broker whose log was truncated at its first file serves no older messages",
         seed: Some(31855),
         anomalies: &[FailedCommand],
@@ -280,30 +273,6 @@ const KNOWN_FAULTS: &[KnownFault] = &[
             it.says("OFFSET_TOO_SMALL")
                 && it.logged(EVER, 0, "the commit log is truncated")
                 && it.logged(EVER, 0, "consume queue has a gap")
-        },
-    },
-    KnownFault {
-        name: "a refilled slave becomes master without the ends of expired queues",
-        seed: Some(47988),
-        anomalies: &[NoConvergence],
-        matches: |it| {
-            it.says("the queues differ")
-                && it.events.iter().any(|event| {
-                    let since = it.violation.at - event.at;
-                    matches!(event.what, EventKind::Promoted { .. })
-                        && it.logged(since + 2000, -since, "the store was set aside")
-                })
-        },
-    },
-    KnownFault {
-        name: "a replaced master sends a consumer back",
-        seed: Some(55025),
-        anomalies: &[OffsetRewind],
-        matches: |it| {
-            it.plan.brokers == BrokerTopology::Controlled
-                && it.says("is sent from")
-                && it.has(10_000, 0, |what| matches!(what, EventKind::Promoted { .. }))
-                && it.logged(0, 10_000, "two connected brokers have the same name and id")
         },
     },
     KnownFault {
@@ -324,22 +293,16 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         },
     },
     KnownFault {
-        name: "a broker that has lost power in a handover needs long to leave its role to the old master",
-        seed: Some(30175),
+        name: "a master without file descriptors keeps its role",
+        seed: Some(94217),
         anomalies: &[Unavailable],
         matches: |it| {
-            it.is_near(Operation::Handover)
-                && it.logged(0, 5000, "leaves the role of master to one with more records")
-        },
-    },
-    KnownFault {
-        name: "a reply fails after a handover in a pair",
-        seed: Some(58792),
-        anomalies: &[LostReply],
-        matches: |it| {
-            it.plan.brokers == BrokerTopology::AsyncPair
-                && it.is_near(Operation::Handover)
-                && it.logged(5000, 0, "reply not delivered error=no answer")
+            it.has(5000, 0, |what| {
+                matches!(what, EventKind::Logged { machine, text }
+                    if it.says(machine)
+                        && text.contains("no space for the next file")
+                        && text.contains("Too many open files"))
+            })
         },
     },
     KnownFault {

@@ -3,7 +3,7 @@
 use skua_protocol::RequestCode as Code;
 use skua_sim::scenario::{Scenario, Server, message, request, scenario};
 
-use super::TOPIC;
+use super::{ACCOUNTS, TOPIC};
 
 const KEYS: &str = "transactionCheckInterval=3000 transactionTimeOut=1000";
 
@@ -22,10 +22,9 @@ fn reaches_producer(sim: &Scenario, old: &Server, new: &Server, hand_over: impl 
 
 #[test]
 fn replies_and_checks_pass_the_former_master_of_a_pair() {
-    for acts in [false, true] {
+    for keys in ["", "enableSlaveActingMaster=true", ACCOUNTS] {
         scenario(|sim| {
-            let [old, new] =
-                sim.pair("ASYNC_MASTER", &format!("{KEYS} enableSlaveActingMaster={acts}"));
+            let [old, new] = sim.pair("ASYNC_MASTER", &format!("{KEYS} {keys}"));
             reaches_producer(sim, &old, &new, || drop(old.switch_to(&new)));
         });
     }
