@@ -2,6 +2,7 @@
 //! crash. `SEED=n` runs one seed, `SEEDS=n` runs n seeds.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 
 use crate::common::{NOW, dispatch_all, message, messages, small_options};
@@ -9,7 +10,7 @@ use skua_protocol::record::NewRecord;
 use skua_protocol::{Millis, QueueId};
 use skua_seeds::Random;
 use skua_store::disk::{CrashKind, DiskFaults, SimDisk};
-use skua_store::{ExtraFilters, ReadLimits, RetentionPolicy, Store, StoreOptions};
+use skua_store::{Disk, ExtraFilters, FileSize, ReadLimits, RetentionPolicy, Store, StoreOptions};
 
 const TOPIC: &str = "Compacted";
 const SEEDS: u64 = 1000;
@@ -233,4 +234,32 @@ fn compaction_goes_on_after_the_clock_was_ahead() {
     store.files_due(NOW);
     store.files_due(NOW.plus(30_000));
     assert_eq!(messages(&store, TOPIC, 0).len(), 1);
+}
+
+#[test]
+fn a_damaged_position_in_an_open_file_costs_only_its_neighbours() {
+    // Each byte of the position of the third record.
+    for byte in 0..8 {
+        let disk = SimDisk::new(1);
+        let commit_log_file_size = FileSize::Exactly(1 << 20);
+        let options = StoreOptions { commit_log_file_size, ..small_options() };
+        let store = Store::open(options, Arc::new(disk.clone()), NOW).expect("the store opens");
+        store.set_compacted(TOPIC, true);
+        for nth in 0..5 {
+            let properties = format!("KEYS\x01key{nth}\x02");
+            // The fourth record is so long that it must confirm its length.
+            let body = vec![b'x'; if nth == 3 { 70_000 } else { 1 }];
+            let record =
+                NewRecord { properties: properties.as_bytes(), ..message(TOPIC, 0, &body) };
+            store.append(&record, NOW).expect("nothing fails");
+        }
+        dispatch_all(&store);
+        store.flush().expect("nothing fails");
+        store.files_due(NOW.plus(900_000));
+        let path = Path::new("/store/compaction/Compacted/0/00000000000000000005");
+        let footer_at = disk.open(path).expect("a compacted file").len() - 44;
+        disk.damage(path, footer_at - 3 * 16 + 8 + byte, &[0x7F]);
+        let offsets = Vec::from_iter(messages(&store, TOPIC, 0).iter().map(|it| it.queue_offset));
+        assert!([0, 3, 4].iter().all(|it| offsets.contains(it)), "byte {byte}: {offsets:?}");
+    }
 }

@@ -9,6 +9,7 @@
 //! `until`, the queue offset after the last message that compaction has read. The newest complete
 //! file counts.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -111,7 +112,8 @@ impl CompactedFile {
         bisect(0..self.count, |nth| Ok(self.table_entry(nth, wait)?.0 < from))
     }
 
-    /// Reads record number `nth` into `into`. Returns its queue offset.
+    /// Reads record number `nth` into `into`. Returns its queue offset. `into` is empty if the list
+    /// has no valid place for the record.
     pub(crate) fn record(
         &self,
         nth: u64,
@@ -120,10 +122,30 @@ impl CompactedFile {
     ) -> DiskResult<u64> {
         let (offset, from) = self.table_entry(nth, wait)?;
         let (_, to) = self.table_entry(nth + 1, wait)?;
-        // The list is protected by the checksum, so the length is right.
-        into.resize(to.saturating_sub(from) as usize, 0);
-        self.file.read(into, from, wait)?;
+        into.clear();
+        if self.may_be_record(from..to, wait)? {
+            into.resize((to - from) as usize, 0);
+            self.file.read(into, from, wait)?;
+        }
         Ok(offset)
+    }
+
+    /// The checksum of the list was only checked when the file was opened. So a long record must
+    /// confirm its length before memory is allocated for it.
+    fn may_be_record(
+        &self,
+        Range { start, end }: Range<u64>,
+        wait: BlockingMode,
+    ) -> DiskResult<bool> {
+        if start > end || end > self.list_at {
+            return Ok(false);
+        }
+        if end - start <= IO_CHUNK_BYTES {
+            return Ok(true);
+        }
+        let mut size = [0; 4];
+        self.file.read(&mut size, start, wait)?;
+        Ok(u64::from(u32::from_be_bytes(size)) == end - start)
     }
 
     /// Returns the length of all records in bytes.

@@ -144,12 +144,8 @@ impl Store {
                 break;
             }
             let offset = file.record(nth, wait, &mut bytes)?;
-            let Ok(record) = Record::parse_with(&bytes, true) else {
-                let (topic, id) = (queue.topic(), queue.id().0);
-                skua_coverage::error!(topic, queue = id, offset, "damaged message is not served");
-                continue;
-            };
-            if read.count > 0 && (body.len() + bytes.len()) as u64 > rules.bytes_in_memory {
+            let Some(record) = intact_record(queue, offset, &bytes) else { continue };
+            if read.count > 0 && (body.len() + record.size()) as u64 > rules.bytes_in_memory {
                 read.next_offset = offset as i64;
                 break;
             }
@@ -163,7 +159,7 @@ impl Store {
             let takes = (keep.entry)(&entry)
                 && keep.more.record.as_mut().is_none_or(|takes| takes(record.properties()));
             if takes {
-                body.extend_from_slice(&bytes);
+                body.extend_from_slice(record.bytes());
                 read.count += 1;
             }
         }
@@ -173,4 +169,14 @@ impl Store {
         }
         Ok(read)
     }
+}
+
+/// The record at the start of bytes from a compacted file. Logs an error if it is damaged.
+fn intact_record<'a>(queue: &ConsumeQueue, offset: u64, bytes: &'a [u8]) -> Option<Record<'a>> {
+    let record = Record::parse_with(bytes, true).ok();
+    if record.is_none() {
+        let (topic, id) = (queue.topic(), queue.id().0);
+        skua_coverage::error!(topic, queue = id, offset, "damaged message is not served");
+    }
+    record
 }

@@ -9,6 +9,7 @@ use skua_protocol::sync::{lock, read_lock};
 use skua_protocol::{Millis, QueueId};
 
 use super::file::CompactedFileWriter;
+use super::intact_record;
 use crate::Store;
 use crate::consume_queue::{ConsumeQueue, ConsumeQueueEntry};
 use crate::disk::{BlockingMode, DiskError, DiskResult};
@@ -110,10 +111,9 @@ impl Store {
         for nth in 0..kept {
             let Some(old) = &old else { break };
             let offset = old.record(nth, BlockingMode::ForDisk, &mut buffer)?;
-            let record = Record::parse(&buffer).ok();
-            let is_latest = |key| !latest.contains_key(&keys.of(key));
-            if record.as_ref().and_then(key_of).is_some_and(is_latest) {
-                writer.push(offset, &buffer)?;
+            let Some(record) = intact_record(queue, offset, &buffer) else { continue };
+            if key_of(&record).is_some_and(|key| !latest.contains_key(&keys.of(key))) {
+                writer.push(offset, record.bytes())?;
             }
         }
         self.each_entry(queue, from..until, &mut |entry, record| {
