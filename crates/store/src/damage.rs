@@ -36,12 +36,14 @@ const READ_CHUNK_BYTES: u64 = 1 << 20;
 #[derive(Debug)]
 pub(crate) struct InvalidOffset<'a> {
     pub end: u64,
-    /// Store time of the last record before it.
+    /// The store time that the log has reached before it.
     pub last_timestamp: Millis,
     /// Why the record is invalid; empty if the bytes are zero.
     pub reason: &'a str,
     /// The last run has lost no sector.
     pub has_all_writes: bool,
+    /// An operator wants to keep every whole record (`skua store repair --bridge`).
+    pub keeps_all: bool,
 }
 
 /// The decision about an invalid offset.
@@ -65,7 +67,8 @@ pub(crate) fn judge(
 ) -> DiskResult<DamageVerdict> {
     let was_flushed = checkpoint.own.is_some_and(|marks| at.end < marks.flushed);
     // Skua's log has no remains. An older record in it is from a clock that was set back.
-    let since = if was_flushed { Millis(0) } else { at.last_timestamp };
+    let has_remains = !was_flushed && (!at.keeps_all || checkpoint.is_javas());
+    let since = if has_remains { at.last_timestamp } else { Millis(0) };
     let next = log.next_record(at.end, since)?;
     let damage = |next: Option<&NextRecord>| {
         let base = log.file_of(at.end).unwrap_or(at.end);
@@ -86,7 +89,7 @@ pub(crate) fn judge(
     // too late.
     let durable_time = checkpoint.physic_timestamp.saturating_sub(Checkpoint::SAFETY_MARGIN_MS);
     let was_durable = checkpoint.own.is_none() && next.timestamp.0 < durable_time as i64;
-    if last_run == LastShutdown::Closed || was_durable {
+    if last_run == LastShutdown::Closed || was_durable || at.keeps_all {
         return Ok(damage(Some(&next)));
     }
     // A process finishes each file before it writes to the next one.

@@ -56,6 +56,8 @@ pub(crate) struct Dispatcher {
     pub position: u64,
     /// Store time of the last record before `position`.
     pub timestamp: Millis,
+    /// Store time of the record before that one. Used by recovery.
+    pub previous_timestamp: Option<Millis>,
     /// Records from this offset on are read but not dispatched. Used by recovery.
     pub limit: u64,
     /// Store time of the last record before `limit`.
@@ -116,6 +118,7 @@ impl Dispatcher {
         Self {
             position: 0,
             timestamp: Millis(0),
+            previous_timestamp: None,
             limit: u64::MAX,
             limit_timestamp: Millis(0),
             delay_levels,
@@ -141,6 +144,7 @@ impl Dispatcher {
         arrived: &dyn Fn(&[MessageArrival<'_>]),
     ) -> Result<(usize, DispatchStopReason), ReadError> {
         let (mut position, mut timestamp) = (self.position, self.timestamp);
+        let mut previous_timestamp = self.previous_timestamp;
         let mut stop = DispatchStopReason::Done;
         let mut count = 0;
         let mut least = 8;
@@ -174,6 +178,7 @@ impl Dispatcher {
             position = walked.position;
             count += walked.count;
             if let Some(last) = walked.timestamp {
+                previous_timestamp = walked.previous_timestamp.or(Some(timestamp));
                 timestamp = last;
             }
             least = 8;
@@ -195,6 +200,7 @@ impl Dispatcher {
         }
         self.deliver(queues, arrived)?;
         (self.position, self.timestamp) = (position, timestamp);
+        self.previous_timestamp = previous_timestamp;
         if let Some(keys) = &mut self.keys {
             keys.end(position);
         }
@@ -218,6 +224,7 @@ impl Dispatcher {
             position: start,
             count: 0,
             timestamp: None,
+            previous_timestamp: None,
             next: ScanStep::More { least: 8 },
         };
         while walked.count < limit {
@@ -272,7 +279,7 @@ impl Dispatcher {
                         }
                         self.limit_timestamp = record.store_timestamp();
                     }
-                    walked.timestamp = Some(record.store_timestamp());
+                    walked.previous_timestamp = walked.timestamp.replace(record.store_timestamp());
                     walked.position += size as u64;
                     walked.count += 1;
                 }
@@ -414,6 +421,7 @@ struct ScanProgress {
     position: u64,
     count: usize,
     timestamp: Option<Millis>,
+    previous_timestamp: Option<Millis>,
     next: ScanStep,
 }
 

@@ -172,7 +172,7 @@ impl IndexOptions {
     }
 }
 
-/// The reaction of a start to damage inside the commit log. A torn end is always cut.
+/// The reaction of a start to damage inside the commit log. A torn end is cut.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum CorruptionPolicy {
     /// The store does not open, and no file is changed.
@@ -181,8 +181,8 @@ pub enum CorruptionPolicy {
     /// The log is cut at the damage; everything after it is deleted.
     Cut,
     /// The damaged bytes are replaced by a record that is in no queue, and everything after them is
-    /// kept. Only the messages in the damaged bytes are lost. If no whole record follows, the log
-    /// is cut.
+    /// kept. Only the messages in the damaged bytes are lost. The log is cut only if no whole record
+    /// follows, even if the bytes look like a torn end.
     Bridge,
 }
 

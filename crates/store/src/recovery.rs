@@ -183,7 +183,7 @@ impl Recovery<'_> {
     fn scan(&mut self, from: u64, files_end: u64) -> Result<RecoveryScan, OpenError> {
         self.queues.trust_before(from);
         self.dispatcher.position = from;
-        self.dispatcher.timestamp = Millis(0);
+        (self.dispatcher.timestamp, self.dispatcher.previous_timestamp) = (Millis(0), None);
         let mut scan =
             RecoveryScan { from, records: 0, reason: String::new(), is_clean: false, what: "" };
         loop {
@@ -257,7 +257,9 @@ impl Recovery<'_> {
             scan.what = "everything after the requested end of the commit log";
             return Ok(false);
         }
-        let mut last_timestamp = self.dispatcher.timestamp;
+        // No CRC covers a store time, so the damage may begin in the last one.
+        let previous = self.dispatcher.previous_timestamp.filter(|time| time.0 > 0);
+        let mut last_timestamp = previous.into_iter().fold(self.dispatcher.timestamp, Millis::min);
         if end == from && self.checkpoint.own.is_some_and(|marks| marks.dispatched == from) {
             last_timestamp = Millis(self.checkpoint.logics_timestamp as i64);
         }
@@ -266,7 +268,8 @@ impl Recovery<'_> {
             return Ok(false);
         }
         let (reason, has_all_writes) = (&*scan.reason, self.options.has_all_writes);
-        let at = InvalidOffset { end, last_timestamp, reason, has_all_writes };
+        let keeps_all = self.options.on_damage == CorruptionPolicy::Bridge;
+        let at = InvalidOffset { end, last_timestamp, reason, has_all_writes, keeps_all };
         let damage = match damage::judge(self.log, &at, self.checkpoint, self.last_run)? {
             DamageVerdict::Tail { lost_sectors } => {
                 scan.what = if lost_sectors {

@@ -114,6 +114,37 @@ fn damage_with_whole_records_behind_stops_the_start() {
 }
 
 #[test]
+fn a_damaged_store_time_does_not_make_later_records_look_like_remains() {
+    let disk = SimDisk::new(1);
+    let store = try_open(&disk, CorruptionPolicy::Stop).expect("an empty store opens");
+    let receipts = append(&store, 6);
+    end(&disk, store, CrashKind::Process);
+    skua_store::Disk::remove(&disk, Path::new("/store/checkpoint")).expect("nothing fails");
+    disk.damage(Path::new(LOG), receipts[1].physical_offset.0 + 58, &[0x7F]);
+    disk.damage(Path::new(LOG), receipts[2].physical_offset.0 + 300, b"x");
+    assert_eq!(damage(&disk).next, Some(receipts[3].physical_offset));
+}
+
+#[test]
+fn a_repair_without_a_checkpoint_keeps_all_whole_records() {
+    // A store time in the future before a damaged body, and a sector of zeros.
+    let cases: [&[(usize, u64, &[u8])]; 2] =
+        [&[(1, 58, &[0x7F]), (2, 300, b"x")], &[(2, 0, &[0; 600])]];
+    for case in cases {
+        let disk = SimDisk::new(1);
+        let store = try_open(&disk, CorruptionPolicy::Stop).expect("an empty store opens");
+        let receipts = append(&store, 6);
+        end(&disk, store, CrashKind::Process);
+        skua_store::Disk::remove(&disk, Path::new("/store/checkpoint")).expect("nothing fails");
+        for (nth, at, bytes) in case {
+            disk.damage(Path::new(LOG), receipts[*nth].physical_offset.0 + at, bytes);
+        }
+        let store = try_open(&disk, CorruptionPolicy::Bridge).expect("whole records follow");
+        assert_eq!(store.appended(), receipts[5].end);
+    }
+}
+
+#[test]
 fn bridged_damage_costs_its_own_messages_only_and_stays_readable() {
     let disk = SimDisk::new(1);
     let store = try_open(&disk, CorruptionPolicy::Stop).expect("an empty store opens");
