@@ -325,6 +325,11 @@ impl CommitLog {
     /// Makes the bytes `from..to` durable.
     pub(crate) fn sync(&self, from: u64, to: u64) -> DiskResult<()> {
         self.write_before(to)?;
+        self.sync_files(from, to)
+    }
+
+    /// Like [`sync`](Self::sync), but leaves out the records that are not in a file yet.
+    pub(crate) fn sync_files(&self, from: u64, to: u64) -> DiskResult<()> {
         for base in self.files() {
             if base < to && from < base + self.file_size {
                 self.file(base)?.sync()?;

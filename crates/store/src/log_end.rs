@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use skua_protocol::blocking::block_in_place;
@@ -13,6 +13,7 @@ use crate::commit_log::CommitLog;
 use crate::disk::{Disk, DiskError, DiskResult};
 use crate::error::{FatalStoreError, FlushError};
 use crate::flush::FlushWatermark;
+use crate::next_start::NO_SYNC_FAILED_TEXT;
 use crate::signal::WakeSignal;
 use crate::watermark::HighWatermark;
 
@@ -33,6 +34,7 @@ pub(crate) struct LogEnd {
     pub failed_path: PathBuf,
     /// Whether that file names a failed sync; `None` before the first error.
     failure_noted: Mutex<Option<bool>>,
+    has_synced_after_failure: AtomicBool,
     /// Held during a flush of the log.
     flushing: Mutex<()>,
     /// Wakes the dispatch thread when readers may see more.
@@ -60,6 +62,7 @@ impl LogEnd {
             watermark,
             failed_path,
             failure_noted: Mutex::default(),
+            has_synced_after_failure: AtomicBool::new(false),
             flushing: Mutex::default(),
             dispatch_wanted: WakeSignal::default(),
             on_round: OnceLock::new(),
@@ -101,6 +104,21 @@ impl LogEnd {
             self.dispatch_wanted.wake_if_asleep();
         }
         Ok(())
+    }
+
+    /// Syncs the written records of a store that has stopped, because some of them are acknowledged. The
+    /// flushed offset stays, and nothing is tried after a failed sync.
+    pub(crate) fn sync_after_failure(&self) {
+        let _flushing = lock(&self.flushing);
+        if *lock(&self.failure_noted) == Some(true)
+            || self.has_synced_after_failure.load(Ordering::Relaxed)
+        {
+            return;
+        }
+        match self.log.sync_files(self.mark.get(), self.log.appended()) {
+            Ok(()) => self.has_synced_after_failure.store(true, Ordering::Relaxed),
+            Err(cause) => drop(self.fail(cause)),
+        }
     }
 
     /// Makes the zeros in `range` durable, which is after the end of the log.
@@ -153,10 +171,13 @@ impl LogEnd {
             && (is_sync || !block_in_place(|| self.disk.exists(&self.failed_path)))
         {
             *noted = Some(is_sync);
-            let content = if is_sync { &[] } else { crate::next_start::NO_SYNC_FAILED_TEXT };
             // If this file cannot be written either, nothing more can be done here.
             block_in_place(|| {
-                let _ = self.disk.write_whole(&self.failed_path, content);
+                // An empty file means a failed sync, so a full disk must not leave one after another error.
+                let _ = match is_sync {
+                    true => self.disk.write_whole(&self.failed_path, &[]),
+                    false => self.disk.replace(&self.failed_path, NO_SYNC_FAILED_TEXT),
+                };
                 if let Some(dir) = self.failed_path.parent() {
                     let _ = self.disk.sync_dir(dir);
                 }

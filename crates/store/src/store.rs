@@ -765,7 +765,11 @@ impl Store {
         }
         let result = match self.failure() {
             // Do not write again after a write error. The next start recovers from the log.
-            Some(FatalStoreError(cause)) => Err(DiskError::clone(&cause)),
+            Some(FatalStoreError(cause)) => {
+                self.end.fail(DiskError::clone(&cause));
+                self.end.sync_after_failure();
+                Err(DiskError::clone(&cause))
+            }
             None => self
                 .dispatch_all()
                 .and_then(|()| self.finish_index())

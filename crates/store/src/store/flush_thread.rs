@@ -28,6 +28,7 @@ impl Store {
         if let Some(FatalStoreError(cause)) = self.failure() {
             // Another thread may have found the error. Waiters and the next start must know it too.
             self.fail(DiskError::clone(&cause));
+            self.end.sync_after_failure();
         } else if is_due && let Err(cause) = self.end.flush() {
             skua_coverage::warn!(%cause, "the commit log is not flushed");
         }
