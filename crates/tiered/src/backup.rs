@@ -153,8 +153,11 @@ impl Backup {
         for end in links.ends().filter(|end| !continued.contains(end)) {
             let chain = links.chain_to(end);
             let (Some(first), Some(last)) = (chain.first(), chain.last()) else { continue };
-            // Two masters may have divided the same records differently, so the chain can lack the end of an index.
-            let mut own = leading_to(chain.iter().map(|it| it.to), indexes.clone());
+            // Two masters may have divided the same records differently, so the end of an index can lie on
+            // another path to the same point.
+            let ends = || chain.iter().map(|it| it.to);
+            let paths = leading_to(ends(), log.keys().copied().collect());
+            let mut own = leading_to(ends().chain(paths.iter().map(|it| it.to)), indexes.clone());
             own.sort_by_key(|index| index.to);
             generations.push(BackupGeneration {
                 writer: String::new(),

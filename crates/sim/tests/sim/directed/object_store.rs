@@ -1390,3 +1390,29 @@ fn an_old_copy_of_a_store_does_not_continue_a_tail_that_its_log_lacks() {
         assert_eq!(broker.verify_backup(), (2, vec![]));
     });
 }
+
+/// The long tail of the first run ends where the last tail of the second run ends, and passes the index.
+#[test]
+fn a_restore_finds_an_index_that_a_longer_tail_passes() {
+    scenario(|sim| {
+        sim.object_stores().sizes.set(Some(ObjectSizes::default()));
+        let broker = sim.broker(&keys("tieredStoreFileReservedTime=1"));
+        move_out(sim, &broker, &[]);
+        sim.sleep(5000);
+        broker.send_many(TOPIC, 15, 2000);
+        wait_copied(sim, &broker);
+        let end = broker.inside().store.appended().0;
+        broker.stop();
+        let sizes = ObjectSizes {
+            segment: end % LOG_FILE_BYTES - 5000,
+            segments: 1,
+            ..ObjectSizes::default()
+        };
+        sim.object_stores().sizes.set(Some(sizes));
+        broker.start();
+        sim.until("one local file", || end - log_start(&broker) < LOG_FILE_BYTES);
+        set_clocks(sim, &[&broker], 5 * DAY);
+        broker.wait_logged("messages in the object store have expired");
+        assert_eq!(broker.verify_backup(), (1, vec![]));
+    });
+}
