@@ -44,11 +44,15 @@ impl DeletionNotices {
         // were lost with an earlier master, or belong to another installation.
         own.merge(old.as_deref().unwrap_or_default(), store.min_physical_offset().0);
         let new = own.encode();
+        own.merge(old.as_deref().unwrap_or_default(), u64::MAX);
+        let only_adds = own.encode() == new;
         if new == old.unwrap_or_else(|| RecentDeletions::default().encode()) {
             return true;
         }
         // A master that was replaced must not remove the deletions of its successor.
-        runtime.timeout(CONFIRM_TIMEOUT, broker.confirm_lead()).await.unwrap_or(false)
+        // An addition removes none, so it must not fail while the controllers elect their leader.
+        let confirmed = runtime.timeout(CONFIRM_TIMEOUT, broker.confirm_lead()).await;
+        confirmed.unwrap_or_else(|_| only_adds && broker.leads())
             && self.entry.put(namesrv, &new).await
     }
 

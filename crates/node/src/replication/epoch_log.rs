@@ -120,6 +120,11 @@ impl EpochLog {
         self.runtime.monotonic().0 < self.lease_ends.load(Ordering::Relaxed)
     }
 
+    /// True if the operator wants a master that goes on without a controller (`enableMasterLease=false`).
+    pub(crate) fn has_endless_lease(&self) -> bool {
+        lock(&self.leading).as_ref().is_some_and(|leading| leading.set.rules.lease_ms == i64::MAX)
+    }
+
     /// True if the controller names this master in its answer to a request that is sent from now on.
     pub(crate) fn confirm_master(self: Arc<Self>) -> impl Future<Output = bool> {
         let question = self.questions.fetch_add(1, Ordering::SeqCst) + 1;

@@ -130,8 +130,12 @@ impl Replication for SyncStateReplication {
         })
     }
 
+    /// The lease is not enough, because a controller does not always wait for its end.
     fn confirm(&self, _: Epoch) -> Wait<bool> {
-        Wait::Ready(self.log.has_lease())
+        if !self.log.has_lease() || self.log.has_endless_lease() {
+            return Wait::Ready(self.log.has_lease());
+        }
+        Wait::from_future(self.log.clone().confirm_master())
     }
 
     fn transition(&self, transition: LogTransition) -> Option<Epoch> {

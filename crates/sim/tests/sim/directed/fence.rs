@@ -108,6 +108,21 @@ fn a_master_with_a_lease_acknowledges_nothing_after_another_one_was_elected() {
 }
 
 #[test]
+fn a_master_with_a_lease_sends_no_consumer_back_after_another_one_was_elected() {
+    scenario(|sim| {
+        let cluster = sim.controlled(2, "controllerHeartBeatTimeoutMills=60000");
+        let [old, new] = &cluster.brokers[..] else { unreachable!() };
+        old.wait_send(TOPIC);
+        assert_eq!(old.code(pull(TOPIC, 0, 4)), PullOffsetMoved);
+        sim.cut(old, &cluster.controller);
+        cluster.elect(2);
+        (0..3).for_each(|_| new.wait_send(TOPIC));
+        let answer = old.call_within(10_000, pull(TOPIC, 0, 4)).expect("an answer");
+        assert_eq!(answer.code, PullRetryImmediately as i32);
+    });
+}
+
+#[test]
 fn without_all_ack_an_elected_broker_waits_only_for_a_lease_that_may_be_in_use() {
     scenario(|sim| {
         let keys = "controllerHeartBeatTimeoutMills=20000 allAckInSyncStateSet=false";
