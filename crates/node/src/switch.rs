@@ -197,13 +197,14 @@ impl MasterSwitch {
 
     /// Does the slave's part. If the question is repeated, the answer is the same.
     pub(crate) async fn take_over(&self, asked: TakeOver) -> anyhow::Result<TakeOverResponse> {
-        let _busy = self.busy.lock().await;
         let NodeParts { runtime, role, broker, store, .. } = &*self.parts;
         let answer = TakeOverResponse { ha_address: broker.ha_address().into() };
         if let Some(elections) = &self.elections {
-            // The master is about to ask the controller to elect this broker.
+            // The master is about to ask the controller to elect this broker. This needs no lock,
+            // and a handover of this broker may have the lock while it waits for that master.
             return elections.expect_election(asked.offset).await.map(|()| answer);
         }
+        let _busy = self.busy.lock().await;
         let id = match broker.role() {
             // This broker took over before, and the answer was lost. It may have restarted since.
             Role::Master => return Ok(answer),

@@ -1,6 +1,6 @@
 //! Moves the role of a master to its slave, by hand and by one request.
 
-use skua_protocol::RequestCode::{GetBrokerHaStatus, HandOver};
+use skua_protocol::RequestCode::{GetBrokerHaStatus, HandOver, TakeOver};
 use skua_protocol::ResponseCode::Success;
 use skua_sim::scenario::{SLAVE_CONF, message, request, scenario};
 
@@ -74,6 +74,22 @@ fn an_elected_master_goes_on_after_a_failed_move_although_records_are_not_confir
             producer.check(&cluster.wait_in_sync(2));
         });
     }
+}
+
+/// A successor that loses power in the handover gives the role back, and tells the old master first.
+#[test]
+fn an_old_master_answers_its_successor_while_it_waits_for_it() {
+    scenario(|sim| {
+        let cluster = sim.controlled(2, "");
+        let [old, new] = &cluster.brokers[..] else { unreachable!() };
+        old.wait_send(TOPIC);
+        new.stall_disk("/store", 15_000);
+        old.call_within(100, request(HandOver, &format!("brokerId=2 slaveAddress={}", new.addr())));
+        sim.until("the election", || cluster.master().as_ref() == Some(new));
+        let fields =
+            format!("masterAddress={} offset={} brokerRole=SYNC_MASTER", new.addr(), i64::MAX);
+        assert_eq!(old.call_within(1000, request(TakeOver, &fields)).map(|it| it.code), Some(0));
+    });
 }
 
 #[test]
