@@ -355,10 +355,11 @@ impl ConsumerOffsets {
                 return None;
             }
             let marks = progress.marks_mut(queue);
-            marks.local = local;
             let before = marks.commit(offset, journals);
             let has_it = marks.logged && before == Some(offset);
-            marks.logged &= journals;
+            // Consumers repeat their commits, and a returning master waits for each local one.
+            marks.local = local && (marks.local || !has_it);
+            marks.logged &= journals || local && has_it;
             Some((before, journals && !has_it && marks.is_for_log()))
         });
         let Some((before, is_new)) = committed else { return false };

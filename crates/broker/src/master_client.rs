@@ -117,12 +117,15 @@ impl MasterClient {
         Ok(ended)
     }
 
-    /// Makes queues of this slave continue at the master's next offset, or later. Writes to the disk.
+    /// Makes queues of this slave continue at the master's next offset, or later. Syncs the disk.
     pub fn continue_queues(&self, queues: &[ExpiredQueue]) -> Result<(), MasterSyncError> {
-        let go_on = |queue: &ExpiredQueue| {
-            self.broker.store.continue_queue_at(&queue.topic, queue.queue_id, queue.next)
-        };
-        queues.iter().try_for_each(go_on).map_err(with("ended queues"))
+        let (store, mut has_changed) = (&self.broker.store, false);
+        for ExpiredQueue { topic, queue_id, next } in queues {
+            has_changed |= store.max_offset(topic, *queue_id) < Some(*next);
+            store.continue_queue_at(topic, *queue_id, *next).map_err(with("ended queues"))?;
+        }
+        // If this broker becomes master and loses power, it has nobody to ask again.
+        if has_changed { store.flush().map_err(with("ended queues")) } else { Ok(()) }
     }
 
     /// The answer, if it is a success.

@@ -275,3 +275,50 @@ fn a_slave_that_is_being_filled_gives_no_offset_of_its_own() {
         assert_eq!(slave.committed("G", TOPIC), Some(7));
     });
 }
+
+#[test]
+fn a_refilled_slave_keeps_the_ends_of_expired_queues_in_a_power_cut() {
+    scenario(|sim| {
+        let keys = "flushDiskType=SYNC_FLUSH fileReservedTime=0 maxWaitForReplicasMillis=0";
+        let [master, slave] = sim.pair("SYNC_MASTER", keys);
+        master.send_many(TOPIC, 5, 10);
+        master.send_many("filler", 50, 10_000);
+        slave.lose_store();
+        master.must(request(Code::DeleteExpiredCommitLog, ""));
+        sim.until("the expiry", || !master.exists(&log_file(2)));
+        slave.start();
+        master.wait_send("filler");
+        [&master, &slave].into_iter().for_each(Server::cut_power);
+        slave.set("brokerRole=ASYNC_MASTER brokerId=0");
+        slave.start();
+        assert_eq!(slave.max_offset(TOPIC), Some(5));
+    });
+}
+
+#[test]
+fn a_returning_master_does_not_wait_for_a_commit_that_a_consumer_only_repeats() {
+    scenario(|sim| {
+        let [master, slave] = sim.pair("ASYNC_MASTER", "enableSlaveActingMaster=true");
+        master.send_many(TOPIC, 3, 10);
+        master.create_group("readers");
+        sim.wait_same_logs([&master, &slave]);
+        master.kill();
+        slave.wait_logged("this slave acts for its master");
+        slave.commit("readers", TOPIC, 2);
+        let fields = format!("consumerGroup=readers topic={TOPIC} queueId=0 commitOffset=2");
+        let commit = request(Code::UpdateConsumerOffset, &fields);
+        for _ in 0..8 {
+            let (own, addr, commit) = (sim.clone(), slave.addr(), commit.clone());
+            sim.spawn(async move {
+                loop {
+                    drop(own.call(addr, commit.clone(), 1000).await);
+                    own.world().sleep(5).await;
+                }
+            });
+        }
+        master.launch();
+        let name_server = sim.first_name_server();
+        sim.within(3000, "the master in the routes", || name_server.id_of(&master) == Some(0));
+        assert_eq!(master.committed("readers", TOPIC), Some(2));
+    });
+}
