@@ -50,7 +50,7 @@ impl Broker {
         self.is_master() && !self.lacks_lease()
     }
 
-    /// Like [`leads`](Self::leads), but a Raft leader asks its group. May wait without a limit.
+    /// Like [`leads`](Self::leads), but asks the Raft group or the controller. May wait without a limit.
     pub async fn confirm_lead(&self) -> bool {
         self.confirm_master().resolve().await && self.leads()
     }
@@ -86,9 +86,12 @@ impl Broker {
         self.tables.deleted_topics.missed_names()
     }
 
-    /// Whether the master has deleted the topic in a record that this broker does not have.
+    /// Whether the master has deleted the topic, and this broker lacks the record or could not empty the
+    /// queues.
     #[inline]
     pub(crate) fn lacks_deletion_of(&self, topic: &str) -> bool {
-        !self.leads() && self.tables.deleted_topics.is_missed(topic)
+        let tables = &self.tables;
+        !self.leads()
+            && (tables.deleted_topics.is_missed(topic) || tables.unemptied.contains(topic))
     }
 }

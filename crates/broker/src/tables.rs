@@ -21,7 +21,8 @@ use skua_protocol::{Millis, PhysicalOffset, QueueId, json};
 use skua_store::Store;
 
 use crate::consumer_offsets::{self, ConsumerOffsets};
-use crate::deleted_topics::{self, DeletedTopics, DeletionOffsets};
+use crate::copy_on_write_map::CopyOnWriteMap;
+use crate::deleted_topics::{self, DeletedTopics};
 use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::group_queue::GroupQueue;
 use crate::group_table::GroupTable;
@@ -92,7 +93,7 @@ pub(crate) struct MetadataTables {
     /// Since its start, this broker has led, or has taken its tables from a snapshot in the log.
     pub knows_pause: AtomicBool,
     /// The deleted topics whose queues the disk has refused to empty, each with its place in the log.
-    pub unemptied: Mutex<DeletionOffsets>,
+    pub(crate) unemptied: CopyOnWriteMap<u64>,
     /// The greatest [`REWIND_POSITION_FIELD`] that this follower was told.
     pub must_follow: AtomicU64,
     /// A copy of [`MetadataLogState::snapshot_due_at`] at a leader, for the dispatch.
@@ -171,7 +172,7 @@ impl MetadataTables {
             mastered: AtomicU64::new(0),
             followed: AtomicU64::new(0),
             knows_pause: AtomicBool::new(false),
-            unemptied: Mutex::default(),
+            unemptied: CopyOnWriteMap::default(),
             must_follow: AtomicU64::new(0),
             snapshot_due_at: AtomicU64::new(u64::MAX),
             in_files: saved.next,

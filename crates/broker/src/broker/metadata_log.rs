@@ -10,6 +10,7 @@
 //! because its files can be damaged and its own changes can be lost.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use skua_protocol::body::{LockBatch, PERM_READ, PERM_WRITE, TopicConfig};
@@ -641,25 +642,29 @@ impl MetadataLog<'_> {
         for (topic, position) in Vec::from_iter(new.map(|(topic, at)| (topic.to_owned(), at))) {
             // Otherwise this member would deliver the old messages if it led after the topic was
             // created again.
-            lock(&self.tables.unemptied).remove(&topic);
-            if let Err(error) = self.store.empty_deleted_topic(&topic, PhysicalOffset(position)) {
-                skua_coverage::error!(%topic, %error, "the queues of a deleted topic are not empty");
-                // The next start also tries again, because the table lacks this deletion.
-                change.deletions.iter_mut().for_each(|it| _ = it.entries.remove(&topic));
-                lock(&self.tables.unemptied).insert(topic, position);
-            }
+            let Err(error) = self.store.empty_deleted_topic(&topic, PhysicalOffset(position))
+            else {
+                self.tables.unemptied.remove(&topic);
+                continue;
+            };
+            skua_coverage::error!(%topic, %error, "the queues of a deleted topic are not empty");
+            // The next start also tries again, because the table lacks this deletion.
+            change.deletions.iter_mut().for_each(|it| _ = it.entries.remove(&topic));
+            self.tables.unemptied.insert(&topic, Arc::new(position));
         }
         self.tables.apply_logged(change)
     }
 
     /// Tries again to empty the queues of deleted topics. The caller holds the lock of the log.
     fn retry_deletions(&self) {
-        let mut unemptied = lock(&self.tables.unemptied);
-        unemptied.retain(|topic, position| {
-            let emptied = self.store.empty_deleted_topic(topic, PhysicalOffset(*position));
-            emptied.map(|()| self.tables.deleted_topics.add(&[(topic, *position)])).is_err()
-        });
-        if !unemptied.is_empty() {
+        let unemptied = &self.tables.unemptied;
+        for (topic, position) in unemptied.entries() {
+            if self.store.empty_deleted_topic(&topic, PhysicalOffset(*position)).is_ok() {
+                self.tables.deleted_topics.add(&[(&topic, *position)]);
+                unemptied.remove(&topic);
+            }
+        }
+        if unemptied.len() > 0 {
             self.scheduler.wake_to_log_tables(self.clock.now());
         }
     }

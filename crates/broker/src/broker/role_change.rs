@@ -275,14 +275,15 @@ impl Broker {
     /// Fails if a deleted topic still has its queues here, and could be created again. A deletion that this
     /// master resumes prevents that, and empties them.
     fn take_over_unemptied(&self) -> Result<(), PromotionError> {
-        let mut unemptied = lock(&self.tables.unemptied);
-        if let Some(topic) =
-            unemptied.keys().find(|it| self.deletions.check_topic_stays(it).is_ok())
+        let unemptied = self.tables.unemptied.entries();
+        if let Some((topic, _)) =
+            unemptied.iter().find(|(topic, _)| self.deletions.check_topic_stays(topic).is_ok())
         {
-            return Err(PromotionError::DeletedTopic(topic.clone()));
+            return Err(PromotionError::DeletedTopic(topic.to_string()));
         }
-        for (topic, position) in std::mem::take(&mut *unemptied) {
-            self.tables.deleted_topics.add(&[(&topic, position)]);
+        for (topic, position) in unemptied {
+            self.tables.deleted_topics.add(&[(&topic, *position)]);
+            self.tables.unemptied.remove(&topic);
         }
         Ok(())
     }

@@ -345,12 +345,17 @@ fn a_slave_repeats_a_deletion_that_its_disk_has_refused() {
         let [master, slave] = sim.pair("ASYNC_MASTER", "slaveReadEnable=true");
         fill(sim, &master, &slave);
         sim.sleep(5000);
+        // A name server would tell of the deletion, but only after a moment.
+        sim.cut(&slave, &sim.first_name_server());
         slave.fail_writes("/store/consumequeue", 3000);
         delete(sim, &master, TOPIC);
         slave.wait_logged("the queues of a deleted topic are not empty");
+        master.create_topic(TOPIC, 1);
+        sim.until("the new topic", || slave.has_topic(TOPIC));
+        assert_eq!(slave.bodies(TOPIC), [""; 0]);
+        sim.heal_network();
         sim.sleep(5000);
         master.switch_to(&slave);
-        slave.create_topic(TOPIC, 1);
         assert_eq!(slave.bodies(TOPIC), [""; 0]);
     });
 }
