@@ -144,6 +144,18 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         },
     },
     KnownFault {
+        name: "a replica that copies the log again lacks the compacted messages of expired files",
+        seed: Some(95537),
+        anomalies: &[LostMessage],
+        matches: |it| {
+            let is_compacted = |what: &EventKind| {
+                matches!(what, EventKind::Sends { message, topic, .. }
+                    if topic == "Compacted" && it.says(&format!("{message} ")))
+            };
+            it.has(0, 0, is_compacted) && it.logged(0, EVER, "consume queue has a gap")
+        },
+    },
+    KnownFault {
         name: "a drain overlooks a group that has no offset and no heartbeat since a restart",
         seed: None,
         anomalies: &[SkippedMessage],
