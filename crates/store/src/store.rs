@@ -199,6 +199,9 @@ impl Store {
             (false, false) => LastShutdown::Closed,
         };
 
+        if options.ends_at.is_some() {
+            Timer::remove_files(&*disk, &options.root)?;
+        }
         let checkpoint_file = CheckpointFile::new(&options.root);
         let mut checkpoint = checkpoint_file.read(&*disk)?;
         if last_run != LastShutdown::Closed {

@@ -30,6 +30,18 @@ use crate::error::OpenError;
 use crate::signal::WakeSignal;
 
 impl Timer {
+    /// For a start that cuts the commit log. The files may say that timers are delivered whose deliveries
+    /// are cut. New files follow from the timer topic and the progress in the log, as at a new slave.
+    pub(crate) fn remove_files(disk: &dyn Disk, root: &Path) -> DiskResult<()> {
+        for name in ["timercheck", "timermetrics", "timermetrics.bak"] {
+            disk.remove(&root.join("config").join(name))?;
+        }
+        disk.sync_deletions(&root.join("config"))?;
+        disk.remove(&root.join("timerwheel"))?;
+        disk.remove_dir(&root.join("timerlog"))?;
+        disk.sync_dir(root)
+    }
+
     /// Opens the files under `root`, or creates them.
     pub(crate) fn open(
         options: TimerOptions,

@@ -128,6 +128,26 @@ fn queues_index_and_timer_fit_a_log_that_was_cut() {
     }
 }
 
+#[test]
+fn timers_whose_deliveries_are_cut_are_delivered_again() {
+    let deliver_all = |store: &Store| {
+        dispatch_all(store);
+        let mut now = Millis(DUE);
+        while let Some(at) = store.timer_due(now) {
+            now = now.max(at);
+            dispatch_all(store);
+        }
+        assert_eq!(numbers(store, "Due"), [0, 3]);
+    };
+    let disk = SimDisk::new(0);
+    let store = open(&disk, None);
+    let end = (0..4).map(|number| store_one(&store, number)).last();
+    deliver_all(&store);
+    store.close().expect("closes");
+    drop(store);
+    deliver_all(&open(&disk, end));
+}
+
 /// The next start sees the zeros of an unfinished cut in the page cache, and finds nothing to cut.
 #[test]
 fn a_cut_that_was_killed_or_whose_sync_failed_outlives_a_power_cut() {
