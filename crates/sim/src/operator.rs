@@ -540,7 +540,10 @@ impl Operator {
             let answer = tool.link.call_at(addr, request, ms).await;
             let said = answer.map(|answer| answer.remark.unwrap_or("done".into()).to_string());
             cluster.note(EventKind::Note(format!("the move ends: {said:?}")));
-            // The broker goes on with the handover after the command has ended.
+            // The broker goes on with the handover after the command has ended, or begins it only then.
+            if said.is_err() {
+                cluster.world().sleep(1000).await;
+            }
             let hands_over = |it: RunningBroker| {
                 !it.broker.is_master() && it.broker.leadership().led_epoch().is_some()
             };
