@@ -12,8 +12,8 @@ use skua_protocol::Millis;
 use skua_protocol::service::BoxFuture;
 use skua_store::Store;
 use skua_tiered::{
-    Backup, ObjectSizes, RestoreTarget, TieredOptions, TieredRuntime, TieredStore, UploadWorker,
-    check_switched_off,
+    Backup, ObjectSizes, RestoreTarget, TieredOptions, TieredRuntime, TieredStore, ToolOptions,
+    UploadWorker, check_switched_off,
 };
 use tokio::sync::oneshot;
 
@@ -73,13 +73,17 @@ pub fn missing_in_backup(settings: &Settings) -> Option<&'static str> {
     )
 }
 
-/// Lists the objects of the broker name in `settings`, for a tool.
-pub async fn open_backup(runtime: &Runtime, settings: &Settings) -> anyhow::Result<Backup> {
+/// Finds the generations of the broker name in `settings`, for a tool.
+pub async fn open_backup(
+    runtime: &Runtime,
+    settings: &Settings,
+    options: ToolOptions,
+) -> anyhow::Result<Backup> {
     let url = &settings.store.tiered_store_url;
     anyhow::ensure!(!url.is_empty(), "the configuration has no tieredStoreUrl");
     let bucket = runtime.network().bucket(url).with_context(|| cannot_use(settings))?;
     let host = Arc::new(TieredRuntimeAdapter(runtime.clone()));
-    let backup = Backup::open(bucket, host, &folder(settings), snapshot_position).await;
+    let backup = Backup::open((bucket, host), &folder(settings), snapshot_position, options).await;
     backup.with_context(|| cannot_use(settings))
 }
 

@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use send_wrapper::SendWrapper;
 use skua_protocol::Millis;
 use skua_protocol::service::BoxFuture;
-use skua_tiered::{Bucket, BucketError, ListedObject, ObjectSizes};
+use skua_tiered::{Bucket, BucketError, ListedObject, ListedPage, ObjectSizes};
 use tokio::sync::oneshot;
 
 use crate::world::{OPERATOR_TASK_OWNER, SimExecutor};
@@ -33,6 +33,8 @@ pub enum BucketHealth {
     Flaky,
     /// The link to the bucket carries only a few kilobytes per second.
     Slow,
+    /// The credentials allow only gets and listings.
+    ReadOnly,
     /// Objects that are older than an hour cannot be read.
     Archived,
 }
@@ -59,6 +61,7 @@ impl ObjectStores {
         self.sizes.get().unwrap_or_else(|| ObjectSizes {
             segment: world.pick(&[20_000, 50_000, 1 << 20]),
             page: world.pick(&[512, 4096]),
+            compressed_from: world.pick(&[256, usize::MAX]),
             cache: world.pick(&[200_000, 4 << 20]),
             tails: world.pick(&[2, 5, 64]),
             segments: world.pick(&[3, 256]),
@@ -73,11 +76,22 @@ pub struct ObjectStore {
     pub health: Cell<BucketHealth>,
     /// Milliseconds by which its clock is ahead.
     pub clock_error_ms: Cell<i64>,
-    /// The most objects in one listing.
-    pub longest_listing: Cell<usize>,
+    /// More milliseconds that each call takes.
+    pub latency_ms: Cell<i64>,
+    /// The calls so far, the objects in their listings, and the bytes of their gets.
+    pub calls: Cell<usize>,
+    pub listed: Cell<usize>,
+    pub downloaded: Cell<usize>,
+    /// The health from this number of calls on.
+    pub fails_at: Cell<Option<(usize, BucketHealth)>>,
 }
 
 impl ObjectStore {
+    fn check_writable(&self) -> Result<(), BucketError> {
+        let is_read_only = self.health.get() == BucketHealth::ReadOnly;
+        if is_read_only { Err(BucketError::Refused("AccessDenied".to_owned())) } else { Ok(()) }
+    }
+
     /// The paths that end with this text, ascending.
     pub fn paths(&self, end: &str) -> Vec<String> {
         self.objects.borrow().keys().filter(|path| path.ends_with(end)).cloned().collect()
@@ -98,6 +112,10 @@ impl SimBucket {
         let failed = || Err(BucketError::Failed("connection reset".to_owned()));
         let own = world.clone();
         world.spawn(OPERATOR_TASK_OWNER, async move {
+            store.calls.update(|calls| calls + 1);
+            if let Some((_, health)) = store.fails_at.get().filter(|it| it.0 == store.calls.get()) {
+                store.health.set(health);
+            }
             let health = store.health.get();
             let is_flaky = |chances| health == BucketHealth::Flaky && own.one_in(chances);
             let delay = |is_late| {
@@ -108,6 +126,9 @@ impl SimBucket {
                 })
             };
             delay(is_flaky(10)).await;
+            if store.latency_ms.get() > 0 {
+                own.sleep(store.latency_ms.get()).await;
+            }
             let result = match health {
                 BucketHealth::Refuses => {
                     Err(BucketError::Refused("SignatureDoesNotMatch".to_owned()))
@@ -134,6 +155,7 @@ impl Bucket for SimBucket {
         let (bucket, is_slow) = (Self(self.0.clone()), self.0.1.health.get() == BucketHealth::Slow);
         let transfer_ms = (content.len() / SLOW_LINK_BYTES_PER_MS) as i64;
         let store = move |store: &ObjectStore, now| {
+            store.check_writable()?;
             store.objects.borrow_mut().insert(path, (content, now));
             Ok(())
         };
@@ -153,34 +175,37 @@ impl Bucket for SimBucket {
             let (content, stored) = found.ok_or(BucketError::NotFound(path))?;
             if store.health.get() == BucketHealth::Archived && now.since(stored) > ARCHIVE_AFTER_MS
             {
-                return Err(BucketError::Refused("InvalidObjectState".to_owned()));
+                return Err(BucketError::Archived);
             }
             let within = |at: u64| content.len().min(at as usize);
             room.extend_from_slice(&content[within(range.start)..within(range.end)]);
+            store.downloaded.update(|bytes| bytes + room.len());
             Ok(room.freeze())
         })
     }
 
-    fn list(&self, folder: &str, names: Range<String>) -> BucketFuture<Vec<ListedObject>> {
-        let folder = format!("{folder}/");
+    fn list(&self, folder: &str, names: Range<String>) -> BucketFuture<ListedPage> {
+        // A server may answer with fewer objects than it is asked for.
+        let (folder, page_len) = (format!("{folder}/"), self.0.0.pick(&[5, 1000, 1000]));
         self.call(move |store, _| {
             let objects = store.objects.borrow();
             let range =
                 objects.range(format!("{folder}{}", names.start)..format!("{folder}{}", names.end));
-            let listed = range.map(|(path, (content, modified))| ListedObject {
+            let mut listed = range.map(|(path, (content, modified))| ListedObject {
                 name: path[folder.len()..].to_owned(),
                 len: content.len() as u64,
                 modified: *modified,
             });
-            let listed: Vec<_> = listed.collect();
-            store.longest_listing.update(|longest| longest.max(listed.len()));
-            Ok(listed)
+            let objects: Vec<_> = listed.by_ref().take(page_len).collect();
+            store.listed.update(|count| count + objects.len());
+            Ok(ListedPage { objects, has_more: listed.next().is_some() })
         })
     }
 
     fn delete(&self, path: &str) -> BucketFuture<()> {
         let path = path.to_owned();
         self.call(move |store, _| {
+            store.check_writable()?;
             store.objects.borrow_mut().remove(&path);
             Ok(())
         })

@@ -22,6 +22,7 @@ use skua_protocol::{Command, Millis, QueueId};
 use skua_proxy::ProxyNode;
 use skua_store::disk::{CrashKind, DiskFaults, SimDisk, SyncStall};
 use skua_store::{CorruptionPolicy, Store, StoreControl};
+use skua_tiered::ToolOptions;
 
 use crate::damage::{self, FileDamage};
 use crate::disk::CallFault;
@@ -494,8 +495,10 @@ impl Machine {
     /// Does what `skua backup verify` does. Returns the number of generations, and the faults.
     pub async fn verify_backup(&self) -> (usize, Vec<String>) {
         let (runtime, settings) = self.tool();
-        let backup = open_backup(&runtime, &settings).await.expect("the object store works");
-        let faults = backup.verify(|_, _| {}).await.expect("the object store works");
+        let backup = open_backup(&runtime, &settings, ToolOptions::default()).await;
+        let backup = backup.expect("the object store works");
+        let faults = backup.verify(Millis(i64::MIN)..=Millis(i64::MAX), |_, _| {}).await;
+        let faults = faults.expect("the object store works");
         (backup.generations().len(), faults.iter().map(ToString::to_string).collect())
     }
 
@@ -505,11 +508,22 @@ impl Machine {
         generation: Option<usize>,
         time: Option<Millis>,
     ) -> anyhow::Result<()> {
+        let losses = self.restore_with_losses(generation, time, false).await?;
+        losses.into_iter().next().map_or(Ok(()), |loss| Err(anyhow::anyhow!(loss)))
+    }
+
+    /// Does what `skua backup restore` does, and returns what the store lacks.
+    pub async fn restore_with_losses(
+        &self,
+        generation: Option<usize>,
+        time: Option<Millis>,
+        skips_damage: bool,
+    ) -> anyhow::Result<Vec<String>> {
         let (runtime, settings) = self.tool();
-        let backup = open_backup(&runtime, &settings).await?;
-        let plan = backup.plan(generation, time).await?;
-        backup.restore(&plan, restore_target(&runtime, &settings)?, |_, _| {}).await?;
-        plan.losses.into_iter().next().map_or(Ok(()), |loss| Err(loss.into()))
+        let backup = open_backup(&runtime, &settings, ToolOptions::default()).await?;
+        let mut plan = backup.plan(generation, time, skips_damage).await?;
+        backup.restore(&mut plan, restore_target(&runtime, &settings)?, |_, _, _| {}).await?;
+        Ok(plan.losses.iter().map(ToString::to_string).collect())
     }
 
     /// Opens the store of a broker that does not run, without changing its log.

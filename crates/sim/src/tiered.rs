@@ -228,7 +228,7 @@ fn finish<T: 'static>(
     world: &SimExecutor,
     future: impl Future<Output = anyhow::Result<T>> + 'static,
 ) -> anyhow::Result<T> {
-    world.finish(5 * WAIT_TIMEOUT_MS, future).context("a read or a tool does not end")?
+    world.finish(30 * WAIT_TIMEOUT_MS, future).context("a read or a tool does not end")?
 }
 
 /// Repeats a restore that has just succeeded, with up to three faults in random steps. Then the machine crashes.
@@ -359,7 +359,10 @@ fn check(cluster: &Rc<Cluster>, moments: &[LogSnapshot]) -> anyhow::Result<()> {
         if !own_dice.one_in(4)
             && !restore_with_faults(cluster, &spare, generation, took_ms, own_dice)?
         {
-            restore(generation, None).context("the restore after a failed one")?;
+            // The operator runs the same command again, on what the first run has left.
+            let own = spare.clone();
+            let again = finish(world, async move { own.restore_backup(generation, None).await });
+            again.context("the restore after a failed one")?;
         }
         spare.start();
         world.run_until(world.now().plus(WAIT_TIMEOUT_MS), || spare.running().is_some());

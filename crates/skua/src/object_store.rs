@@ -2,8 +2,9 @@
 
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
+use std::{env, fs};
 
 use anyhow::{Context, bail};
 use bytes::{Bytes, BytesMut};
@@ -16,7 +17,8 @@ use object_store::path::Path;
 use object_store::{Error, GetOptions, GetResultPayload, ObjectStore, ObjectStoreExt, RetryConfig};
 use skua_protocol::Millis;
 use skua_protocol::service::BoxFuture;
-use skua_tiered::{Bucket, BucketError, ListedObject};
+use skua_protocol::sync::lock;
+use skua_tiered::{Bucket, BucketError, ListedObject, ListedPage};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinSet;
 use url::{Host, Url};
@@ -25,32 +27,102 @@ use crate::memory::MemoryLimits;
 
 /// The most characters of an error that are shown, because a proxy may answer with a whole page.
 const ERROR_LEN_MAX: usize = 900;
+/// The most objects in one request of a listing, as at Amazon.
+const LISTED_OBJECTS_MAX: usize = 1000;
 
 #[derive(Clone)]
 struct ObjectStoreBucket {
-    store: Arc<dyn ObjectStore>,
+    client: Arc<Client>,
     prefix: Path,
     /// Set if the store is a folder.
     folder: Option<PathBuf>,
     threads: &'static Runtime,
 }
 
+/// The library's client. It is made again when the file with its credentials changes.
+struct Client {
+    url: Url,
+    credentials_file: Option<PathBuf>,
+    /// The client, and the content of that file from which it was made.
+    current: Mutex<(Arc<dyn ObjectStore>, Option<String>)>,
+}
+
+impl Client {
+    fn new(url: Url) -> anyhow::Result<Self> {
+        let variables: &[&str] = match url.scheme() {
+            // As in Amazon's tools, the variables with a key come first.
+            "s3" if env::var_os("AWS_ACCESS_KEY_ID").is_none() => &["AWS_SHARED_CREDENTIALS_FILE"],
+            "gs" => &["GOOGLE_SERVICE_ACCOUNT", "GOOGLE_APPLICATION_CREDENTIALS"],
+            _ => &[],
+        };
+        let credentials_file = variables.iter().find_map(env::var_os).map(PathBuf::from);
+        let read = |path: &PathBuf| {
+            fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))
+        };
+        let credentials = credentials_file.as_ref().map(read).transpose()?;
+        let current = Mutex::new((connect(&url, credentials.as_deref())?, credentials));
+        Ok(Self { url, credentials_file, current })
+    }
+
+    /// Keeps the old credentials while the file is missing or invalid, because somebody may be writing it.
+    fn get(&self) -> Arc<dyn ObjectStore> {
+        let text = self.credentials_file.as_ref().and_then(|path| fs::read_to_string(path).ok());
+        let (store, credentials) = &mut *lock(&self.current);
+        if text.is_some() && text != *credentials {
+            match connect(&self.url, text.as_deref()) {
+                Ok(new) => {
+                    tracing::info!("the credentials of the object store have changed");
+                    *store = new;
+                }
+                Err(error) => tracing::warn!(%error, "the object store keeps its old credentials"),
+            }
+            *credentials = text;
+        }
+        store.clone()
+    }
+}
+
 /// Opens the object store of a `tieredStoreUrl`. Its query has options of the library.
 pub(crate) fn open(text: &str) -> anyhow::Result<Arc<dyn Bucket>> {
-    let url = Url::parse(text)?;
-    let threads = threads()?;
+    let (url, threads) = (Url::parse(text)?, threads()?);
     MemoryLimits::get().expect_segments();
+    let (prefix, folder) = match url.scheme() {
+        "file" => (Path::default(), Some(folder_of(&url)?)),
+        _ => (Path::from_url_path(url.path())?, None),
+    };
+    Ok(Arc::new(ObjectStoreBucket { client: Arc::new(Client::new(url)?), prefix, folder, threads }))
+}
+
+fn folder_of(url: &Url) -> anyhow::Result<PathBuf> {
+    anyhow::ensure!(url.query().is_none(), "a folder has no options");
+    let folder = url.to_file_path().ok().context("write a folder as file:///FOLDER")?;
+    anyhow::ensure!(folder.is_dir(), "the folder {} does not exist", folder.display());
+    Ok(folder)
+}
+
+/// Gives a builder the keys of one profile in the text of a credentials file of Amazon.
+fn with_profile(
+    builder: AmazonS3Builder,
+    text: &str,
+    profile: &str,
+) -> anyhow::Result<AmazonS3Builder> {
+    let lines = text.lines().map(str::trim).skip_while(|line| *line != format!("[{profile}]"));
+    let pairs =
+        lines.skip(1).take_while(|line| !line.starts_with('[')).filter_map(|it| it.split_once('='));
+    let find = |key: &str| {
+        let value = pairs.clone().find(|(name, _)| name.trim().eq_ignore_ascii_case(key));
+        let value = value.map(|(_, value)| value.trim()).filter(|value| !value.is_empty());
+        value.with_context(|| format!("AWS_SHARED_CREDENTIALS_FILE has no {key} in [{profile}]"))
+    };
+    let builder = builder.with_access_key_id(find("aws_access_key_id")?);
+    let builder = builder.with_secret_access_key(find("aws_secret_access_key")?);
+    Ok(find("aws_session_token").into_iter().fold(builder, AmazonS3Builder::with_token))
+}
+
+/// `credentials` is the text of their file. The library reads Google's file itself.
+fn connect(url: &Url, credentials: Option<&str>) -> anyhow::Result<Arc<dyn ObjectStore>> {
     if url.scheme() == "file" {
-        anyhow::ensure!(url.query().is_none(), "a folder has no options");
-        let folder = url.to_file_path().ok().context("write a folder as file:///FOLDER")?;
-        anyhow::ensure!(folder.is_dir(), "the folder {} does not exist", folder.display());
-        let store = Arc::new(LocalFileSystem::new_with_prefix(&folder)?.with_fsync(true));
-        return Ok(Arc::new(ObjectStoreBucket {
-            store,
-            prefix: Path::default(),
-            folder: Some(folder),
-            threads,
-        }));
+        return Ok(Arc::new(LocalFileSystem::new_with_prefix(folder_of(url)?)?.with_fsync(true)));
     }
     // The library has no TLS provider of its own. An error means that one is installed already.
     let _ = rustls::crypto::ring::default_provider().install_default();
@@ -61,8 +133,8 @@ pub(crate) fn open(text: &str) -> anyhow::Result<Arc<dyn Bucket>> {
     macro_rules! configured {
         ($builder:expr) => {{
             let mut builder = $builder.with_retry(retry);
-            // Each call has its own time limit, which depends on its size.
-            builder = builder.with_config("timeout".parse()?, "1h");
+            // A transfer may take as long as it needs. The callers notice one that hangs.
+            builder = builder.with_config("timeout".parse()?, "24h");
             for (key, value) in url.query_pairs() {
                 if key.ends_with("endpoint") {
                     parse_endpoint(&value)?;
@@ -75,13 +147,17 @@ pub(crate) fn open(text: &str) -> anyhow::Result<Arc<dyn Bucket>> {
             builder
         }};
     }
-    let store: Arc<dyn ObjectStore> = match url.scheme() {
+    Ok(match url.scheme() {
         "s3" => {
             let builder = configured!(AmazonS3Builder::from_env().with_bucket_name(bucket));
             let asks_for_path = url.query_pairs().any(|(key, value)| {
                 key.ends_with("virtual_hosted_style_request") && value == "false"
             });
             let mut builder = addressed(builder, bucket, asks_for_path)?;
+            if let Some(text) = credentials {
+                let profile = env::var("AWS_PROFILE").unwrap_or_else(|_| "default".to_owned());
+                builder = with_profile(builder, text, &profile)?;
+            }
             // TLS protects the content, and its hash for the signature would double the cost of a copy.
             let endpoint = builder.get_config_value(&AmazonS3ConfigKey::Endpoint);
             if endpoint.is_none_or(|it| it.starts_with("https://"))
@@ -98,13 +174,7 @@ pub(crate) fn open(text: &str) -> anyhow::Result<Arc<dyn Bucket>> {
             configured!(MicrosoftAzureBuilder::from_env().with_container_name(bucket)).build()?,
         ),
         other => bail!("{other} is no kind of object store"),
-    };
-    Ok(Arc::new(ObjectStoreBucket {
-        store,
-        prefix: Path::from_url_path(url.path())?,
-        folder: None,
-        threads,
-    }))
+    })
 }
 
 /// Puts the bucket into the host name if that can work, because the stores of Alibaba and Huawei refuse
@@ -174,14 +244,14 @@ impl ObjectStoreBucket {
     fn call<T, F>(
         &self,
         path: &str,
-        call: impl FnOnce(Self, Path) -> F,
+        call: impl FnOnce(Arc<dyn ObjectStore>, Path) -> F + Send + 'static,
     ) -> BoxFuture<Result<T, BucketError>>
     where
         T: Send + 'static,
         F: Future<Output = Result<T, Error>> + Send + 'static,
     {
         let path = path.split('/').fold(self.prefix.clone(), |path, part| path.join(part));
-        let (call, folder, threads) = (call(self.clone(), path), self.folder.clone(), self.threads);
+        let Self { client, folder, threads, .. } = self.clone();
         let checked = async move {
             // The library would create the folder again, perhaps on the broker's own disk.
             if let Some(folder) = folder.filter(|folder| !folder.is_dir()) {
@@ -190,7 +260,7 @@ impl ObjectStoreBucket {
                     folder.display()
                 )));
             }
-            call.await.map_err(bucket_error)
+            call(client.get(), path).await.map_err(bucket_error)
         };
         Box::pin(async move {
             let mut task = JoinSet::new();
@@ -211,7 +281,15 @@ fn bucket_error(error: Error) -> BucketError {
             cause = format!("{cause}: {text}");
         }
     }
-    let cause = cause.replace('\n', " ").chars().take(ERROR_LEN_MAX).collect();
+    // The library has no kind of error for this.
+    if ["InvalidObjectState", "BlobArchived"].iter().any(|code| cause.contains(code)) {
+        return BucketError::Archived;
+    }
+    let mut cause: String = cause.replace('\n', " ").chars().take(ERROR_LEN_MAX).collect();
+    if cause.contains("169.254.169.254") {
+        cause += ". This address gives the role of a machine in a cloud. Elsewhere, set the variables with \
+                  the credentials of the object store, such as AWS_SHARED_CREDENTIALS_FILE";
+    }
     match error {
         Error::NotFound { .. } => BucketError::NotFound(cause),
         Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => {
@@ -223,8 +301,8 @@ fn bucket_error(error: Error) -> BucketError {
 
 impl Bucket for ObjectStoreBucket {
     fn put(&self, path: &str, content: Vec<Bytes>) -> BoxFuture<Result<(), BucketError>> {
-        self.call(path, |own, path| async move {
-            own.store.put(&path, content.into_iter().collect()).await.map(drop)
+        self.call(path, |store, path| async move {
+            store.put(&path, content.into_iter().collect()).await.map(drop)
         })
     }
 
@@ -235,8 +313,8 @@ impl Bucket for ObjectStoreBucket {
         mut room: BytesMut,
     ) -> BoxFuture<Result<Bytes, BucketError>> {
         let len = (range.end - range.start) as usize;
-        self.call(path, |own, path| async move {
-            let got = own.store.get_opts(&path, GetOptions::new().with_range(Some(range))).await?;
+        self.call(path, move |store, path| async move {
+            let got = store.get_opts(&path, GetOptions::new().with_range(Some(range))).await?;
             let GetResultPayload::Stream(mut parts) = got.payload else { return got.bytes().await };
             room.reserve(len);
             while let Some(part) = parts.try_next().await? {
@@ -250,27 +328,31 @@ impl Bucket for ObjectStoreBucket {
         &self,
         folder: &str,
         names: Range<String>,
-    ) -> BoxFuture<Result<Vec<ListedObject>, BucketError>> {
-        self.call(folder, |own, folder| async move {
+    ) -> BoxFuture<Result<ListedPage, BucketError>> {
+        // Only a folder is listed without order.
+        let is_sorted = self.folder.is_none();
+        self.call(folder, move |store, folder| async move {
             let after = folder.clone().join(names.start.as_str());
-            let (mut objects, mut listed) =
-                (own.store.list_with_offset(Some(&folder), &after), Vec::new());
-            while let Some(object) = objects.try_next().await? {
+            let (mut listed, mut objects) =
+                (store.list_with_offset(Some(&folder), &after), Vec::new());
+            while !(is_sorted && objects.len() == LISTED_OBJECTS_MAX)
+                && let Some(object) = listed.try_next().await?
+            {
                 let name = object.location.filename().unwrap_or_default().to_owned();
                 if name < names.end {
                     let modified = Millis(object.last_modified.timestamp_millis());
-                    listed.push(ListedObject { name, len: object.size, modified });
-                } else if own.folder.is_none() {
-                    // Only a folder is listed without order.
+                    objects.push(ListedObject { name, len: object.size, modified });
+                } else if is_sorted {
                     break;
                 }
             }
-            Ok(listed)
+            objects.sort_by(|a, b| a.name.cmp(&b.name));
+            Ok(ListedPage { has_more: is_sorted && objects.len() == LISTED_OBJECTS_MAX, objects })
         })
     }
 
     fn delete(&self, path: &str) -> BoxFuture<Result<(), BucketError>> {
-        self.call(path, |own, path| async move { own.store.delete(&path).await })
+        self.call(path, |store, path| async move { store.delete(&path).await })
     }
 }
 

@@ -18,12 +18,21 @@ pub trait Bucket: Send + Sync {
     fn put(&self, path: &str, content: Vec<Bytes>) -> BucketFuture<()>;
     /// Returns fewer bytes if the object ends within the range. `room` is empty memory for the result.
     fn get(&self, path: &str, range: Range<u64>, room: BytesMut) -> BucketFuture<Bytes>;
-    /// The objects in a folder whose names are in the range, in any order.
-    fn list(&self, folder: &str, names: Range<String>) -> BucketFuture<Vec<ListedObject>>;
+    /// The first objects in a folder whose names are in the range, by one request.
+    fn list(&self, folder: &str, names: Range<String>) -> BucketFuture<ListedPage>;
     fn delete(&self, path: &str) -> BucketFuture<()>;
 }
 
-type BucketFuture<T> = BoxFuture<std::result::Result<T, BucketError>>;
+pub(crate) type BucketFuture<T> = BoxFuture<std::result::Result<T, BucketError>>;
+
+/// The answer to one request of a listing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ListedPage {
+    /// Sorted by name.
+    pub objects: Vec<ListedObject>,
+    /// The range may have objects after these.
+    pub has_more: bool,
+}
 
 /// An object in a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,6 +51,8 @@ pub enum BucketError {
     NotFound(String),
     /// The credentials are wrong, or lack a right.
     Refused(String),
+    /// The object is in a storage class that cannot be read at once.
+    Archived,
     Failed(String),
 }
 
@@ -65,6 +76,32 @@ pub(crate) async fn blocking<T: Send + 'static>(
     let (done, result) = oneshot::channel();
     host.spawn_blocking(Box::new(move || drop(done.send(work()))));
     result.await.map_err(|_| TieredError::Other("blocking work has not ended".to_owned()))?
+}
+
+/// Work that runs beside its owner, and ends when this value is dropped.
+pub(crate) struct Task<T>(oneshot::Receiver<Result<T>>);
+
+impl<T: Send + 'static> Task<T> {
+    pub(crate) fn spawn(
+        host: &dyn TieredRuntime,
+        work: impl Future<Output = Result<T>> + Send + 'static,
+    ) -> Self {
+        let (mut done, result) = oneshot::channel();
+        host.spawn(Box::pin(async move {
+            let output = match select(pin!(work), pin!(done.closed())).await {
+                Either::Left((output, _)) => output,
+                Either::Right(_) => return,
+            };
+            drop(done.send(output));
+        }));
+        Self(result)
+    }
+
+    /// Returns `None` if the work has not ended after `ms` milliseconds. A task has only one result.
+    pub(crate) async fn result(&mut self, host: &dyn TieredRuntime, ms: i64) -> Option<Result<T>> {
+        let lost = |_| Err(TieredError::Other("a task has not ended".to_owned()));
+        Some(within(host, ms, &mut self.0).await?.unwrap_or_else(lost))
+    }
 }
 
 /// Returns `None` if `work` takes more than `ms` milliseconds.

@@ -2,16 +2,24 @@
 
 use bytes::BytesMut;
 
+/// The most blocks that are remembered. So many objects are on their way at a time.
+const BLOCKS_MAX: usize = 4;
+
 /// New memory costs a page fault for each 4 KiB, and that is more than all other work on these bytes.
 #[derive(Default)]
-pub(crate) struct ReusableBuffer(BytesMut);
+pub(crate) struct BufferPool(Vec<BytesMut>);
 
-impl ReusableBuffer {
-    /// Returns empty room for `len` bytes. This is the same memory as last time, if nothing refers to that
-    /// any more.
+impl BufferPool {
+    /// Returns empty room for `len` bytes. This is earlier memory, if nothing refers to that any more.
     pub(crate) fn take(&mut self, len: u64) -> BytesMut {
-        self.0.reserve(len as usize);
-        self.0.split_off(0)
+        let mut block = match self.0.iter_mut().position(|it| it.try_reclaim(len as usize)) {
+            Some(free) => self.0.remove(free),
+            None => BytesMut::with_capacity(len as usize),
+        };
+        let room = block.split_off(0);
+        self.0.truncate(BLOCKS_MAX - 1);
+        self.0.insert(0, block);
+        room
     }
 }
 
@@ -21,7 +29,7 @@ mod tests {
 
     #[test]
     fn memory_is_used_again_only_when_it_is_free() {
-        let mut buffer = ReusableBuffer::default();
+        let mut buffer = BufferPool::default();
         let mut fill = || {
             let mut room = buffer.take(1 << 20);
             room.extend_from_slice(b"records");

@@ -5,10 +5,11 @@ use std::ops::Range;
 use skua_protocol::{Millis, QueueId};
 use smol_str::SmolStr;
 
-use crate::error::Result;
+use crate::cache::ObjectReader;
+use crate::chain::IndexChain;
+use crate::error::{Result, TieredError, intact};
 use crate::index::{QueueState, rows};
-use crate::name::{LogPosition, ObjectName};
-use crate::objects::ObjectClient;
+use crate::name::ObjectName;
 
 /// A queue that has had messages in the object store.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,12 +35,13 @@ impl TieredQueue {
 
 #[derive(Debug, Default)]
 pub(crate) struct ObjectCatalog {
-    /// A chain, oldest first.
-    pub indexes: Vec<ObjectName>,
-    /// Indexes are missing before the first one, and they have not expired.
-    pub has_gap: bool,
+    pub indexes: IndexChain,
+    /// The start objects of all generations, when the chain's own one was looked for.
+    pub starts: Vec<ObjectName>,
     /// The rows of the last index.
     pub queues: Vec<TieredQueue>,
+    /// Why the last index cannot be read. Then only the copy of new records goes on.
+    pub fault: Option<TieredError>,
     /// The catalog has all that a log lacks which begins here or earlier.
     pub valid_until: u64,
 }
@@ -50,33 +52,40 @@ impl ObjectCatalog {
         Self { valid_until: log_start, ..Self::default() }
     }
 
-    /// Fetches the rows of the first and the last index. Only an error of the last one counts.
+    pub(crate) fn unreadable(last: ObjectName, fault: TieredError) -> Self {
+        let (indexes, valid_until) = (IndexChain::new(last, &[]), last.to.offset);
+        Self { indexes, fault: Some(fault), valid_until, ..Self::default() }
+    }
+
+    /// Fetches the rows of the last and the first index. Only the last one must be intact. `known` is
+    /// the former catalog of this log.
     pub(crate) async fn load(
-        objects: &ObjectClient,
-        indexes: Vec<ObjectName>,
-        has_gap: bool,
+        reader: &ObjectReader,
+        last: ObjectName,
+        starts: Vec<ObjectName>,
+        known: &Self,
     ) -> Result<Self> {
-        let (Some(&oldest), Some(&newest)) = (indexes.first(), indexes.last()) else {
-            return Ok(Self::default());
+        let objects = &reader.cache.objects;
+        let ((head, pages), mut queues) = (objects.rows(last).await?, Vec::new());
+        queues.extend(pages.iter().flat_map(|page| rows(page)).map(|row| TieredQueue {
+            topic: row.topic.into(),
+            queue: row.queue,
+            state: row.state,
+            kept_from: row.state.first,
+        }));
+        let mut indexes = IndexChain::new(last, &head.links);
+        indexes.find_start(reader, &starts, known.indexes.expired()).await?;
+        let valid_until = last.to.offset;
+        let mut catalog = Self { indexes, starts, queues, fault: None, valid_until };
+        let Some(start) = catalog.indexes.expired() else { return Ok(catalog) };
+        let oldest = async {
+            match catalog.indexes.containing(reader, start.to.offset).await? {
+                Some(oldest) => Ok(objects.rows(oldest).await?.1),
+                None => Ok(Vec::new()),
+            }
         };
-        let mut queues = Vec::new();
-        for page in objects.rows(newest).await? {
-            queues.extend(rows(&page).map(|row| TieredQueue {
-                topic: row.topic.into(),
-                queue: row.queue,
-                state: row.state,
-                kept_from: row.state.first,
-            }));
-        }
-        let mut catalog = Self { indexes, has_gap, queues, valid_until: newest.to.offset };
-        if has_gap || oldest.from.is_root() {
-            return Ok(catalog);
-        }
-        let pages = match objects.rows(oldest).await {
-            // The reads of these messages name the object.
-            Err(error) if error.is_of_object() => Vec::new(),
-            pages => pages?,
-        };
+        // Without these rows, the reads of the first messages name the object.
+        let pages = intact(oldest.await)?.unwrap_or_default();
         for row in pages.iter().flat_map(|page| rows(page)) {
             let own = catalog.position(row.topic, row.queue).map(|at| &mut catalog.queues[at]);
             if let Some(own) = own.filter(|own| own.state.start == row.state.start) {
@@ -92,13 +101,5 @@ impl ObjectCatalog {
 
     pub(crate) fn queue(&self, topic: &str, QueueId(queue): QueueId) -> Option<&TieredQueue> {
         self.position(topic, queue).map(|at| &self.queues[at])
-    }
-
-    pub(crate) fn start(&self) -> Option<LogPosition> {
-        self.indexes.first().map(|first| first.from)
-    }
-
-    pub(crate) fn end(&self) -> Option<LogPosition> {
-        self.indexes.last().map(|last| last.to)
     }
 }

@@ -1,24 +1,28 @@
 //! Lets old objects expire, and looks for missing ones. This runs beside the copier, so that no
 //! deletion delays a copy.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::future::join_all;
 use skua_protocol::Millis;
 use skua_protocol::sync::lock;
 
-use crate::backup::intact;
-use crate::catalog::ObjectCatalog;
-use crate::error::Result;
-use crate::name::{LogPosition, ObjectKind, ObjectName, ObjectsByEnd, leading_to};
+use crate::chain::IndexChain;
+use crate::error::{Result, intact};
+use crate::name::{LogPosition, ObjectKind, ObjectName, leading_to};
 use crate::object::EncodedObject;
+use crate::objects::ObjectListing;
 use crate::options::UploadSource;
 use crate::retention::UNLIMITED_RETENTION_MS;
 use crate::tiered_store::TieredStore;
 
 /// The most deletions at a time.
 const CONCURRENT_DELETIONS_MAX: usize = 8;
+/// The most indexes that expire in one round.
+const EXPIRED_INDEXES_MAX: usize = 256;
+/// The log files whose indexes fill about one page of a listing.
+const FILES_PER_LISTING: u64 = 500;
 
 pub(crate) struct ObjectCleaner {
     tiered: Arc<TieredStore>,
@@ -27,22 +31,15 @@ pub(crate) struct ObjectCleaner {
     checked_until: u64,
     /// The expired objects before this physical offset are deleted.
     swept_until: u64,
-    /// For each other generation, the time of its last index and its longest `reserve.time` in
-    /// milliseconds. A master looks once, because a new generation needs another master.
-    other_generations: Option<Vec<(Millis, i64)>>,
+    /// The number of rounds that have seen each tip before the end of the chain.
+    tip_rounds: BTreeMap<ObjectName, usize>,
     rounds: usize,
 }
 
 impl ObjectCleaner {
     pub(crate) fn new(tiered: Arc<TieredStore>, source: Arc<dyn UploadSource>) -> Self {
-        Self {
-            tiered,
-            source,
-            checked_until: 0,
-            swept_until: 0,
-            other_generations: None,
-            rounds: 0,
-        }
+        let (checked_until, swept_until, tip_rounds, rounds) = Default::default();
+        Self { tiered, source, checked_until, swept_until, tip_rounds, rounds }
     }
 
     /// Never ends.
@@ -50,8 +47,10 @@ impl ObjectCleaner {
         let mut last_error = None;
         loop {
             self.tiered.objects.host.sleep(self.tiered.options.copy_ms).await;
-            let Some(catalog) = self.tiered.catalog() else { continue };
-            let error = self.round(&catalog).await.err();
+            let Some(catalog) = self.tiered.catalog().filter(|it| it.fault.is_none()) else {
+                continue;
+            };
+            let error = self.round(&catalog.indexes).await.err();
             if let (Some(error), None) = (&error, &last_error) {
                 skua_coverage::warn!(%error, "old objects are not checked or deleted now");
             }
@@ -59,36 +58,34 @@ impl ObjectCleaner {
         }
     }
 
-    async fn round(&mut self, catalog: &ObjectCatalog) -> Result<()> {
+    async fn round(&mut self, chain: &IndexChain) -> Result<()> {
         self.rounds += 1;
-        self.check_damaged(catalog).await;
-        if !self.source.is_master() {
-            self.other_generations = None;
-            return Ok(());
-        }
-        if !self.tiered.ownership.is_proven() {
+        self.check_damaged(chain).await;
+        if !self.source.is_master() || !self.tiered.ownership.is_proven() {
             return Ok(());
         }
         let keep_ms = self.tiered.agree_on_retention(&self.source).await?;
+        let tips = self.tiered.objects.tips().await?;
+        self.prune_tips(chain, &tips).await?;
         // The other master may need these objects.
         if keep_ms != UNLIMITED_RETENTION_MS && lock(&self.tiered.status).other_writer.is_none() {
-            self.expire(catalog, keep_ms).await?;
+            self.expire(chain, &tips, keep_ms).await?;
         }
-        self.check_next_index(catalog).await
+        self.check_next_index(chain).await
     }
 
     /// Looks at one damaged object again, because an operator may have put it back.
-    async fn check_damaged(&self, catalog: &ObjectCatalog) {
-        let objects = &self.tiered.objects;
+    async fn check_damaged(&self, chain: &IndexChain) {
+        let (objects, reader) = (&self.tiered.objects, self.tiered.cache.reader());
         let damaged: Vec<_> = objects.damaged().into_keys().collect();
         let Some(&name) = damaged.get(self.rounds % damaged.len().max(1)) else { return };
-        let covers = |it: &&ObjectName| (it.from.offset..it.to.offset).contains(&name.from.offset);
-        let is_used = match catalog.indexes.iter().find(covers) {
-            Some(&index) if name.kind == ObjectKind::Index => index == name,
-            Some(&index) => {
+        let is_used = match chain.containing(&reader, name.from.offset).await {
+            Ok(Some(index)) if name.kind == ObjectKind::Index => index == name,
+            Ok(Some(index)) => {
                 objects.head(index).await.ok().is_none_or(|it| it.segments.contains(&name))
             }
-            None => false,
+            Ok(None) => false,
+            Err(_) => true,
         };
         if let Err(error) = objects.whole(name).await
             && error.is_of_object()
@@ -99,96 +96,172 @@ impl ObjectCleaner {
     }
 
     /// Looks for the segments of one index.
-    async fn check_next_index(&mut self, catalog: &ObjectCatalog) -> Result<()> {
-        let next = catalog.indexes.iter().find(|index| index.from.offset >= self.checked_until);
-        let Some(&index) = next.or(catalog.indexes.first()) else { return Ok(()) };
+    async fn check_next_index(&mut self, chain: &IndexChain) -> Result<()> {
+        let (Some(start), Some(end)) = (chain.start(), chain.end()) else { return Ok(()) };
+        let (objects, reader) = (&self.tiered.objects, self.tiered.cache.reader());
+        let from = Some(self.checked_until).filter(|it| (start.offset..end.offset).contains(it));
+        let from = from.unwrap_or(start.offset);
+        // Lost indexes must not stop the pass.
+        self.checked_until = from + self.tiered.store.commit_log_file_size();
+        let Some(index) = chain.containing(&reader, from).await? else { return Ok(()) };
         self.checked_until = index.to.offset;
-        let objects = &self.tiered.objects;
         let head = objects.head(index).await?;
-        let listed = objects.list(ObjectKind::Segment, index.from.offset..index.to.offset).await?;
+        let listed = objects.list(ObjectKind::Segment, index.offsets()).await?;
         for segment in head.segments.into_iter().filter(|it| !listed.contains_key(it)) {
             objects.note_missing(segment);
         }
         Ok(())
     }
 
-    /// First an object says where the chain starts now. A later round deletes the objects before it,
-    /// when this broker and its replicas have seen that start.
-    async fn expire(&mut self, catalog: &ObjectCatalog, keep_ms: i64) -> Result<()> {
-        let tiered = self.tiered.clone();
-        let Some(start) = catalog.start() else { return Ok(()) };
-        let (objects, log_start) = (&tiered.objects, tiered.store.min_physical_offset().0);
-        let needed_from = lock(&tiered.status).needed_from;
-        let until = log_start.min(needed_from - needed_from % tiered.store.commit_log_file_size());
-        let last_expired = |now: Millis, keep_ms: i64| {
-            let has_expired =
-                |it: &&ObjectName| it.to.offset <= until && now.since(it.time) > keep_ms;
-            let expired = catalog.indexes.iter().take_while(has_expired);
-            // A start needs a time, because tools compare it with the objects of other generations.
-            expired.filter(|it| it.has_records()).last().copied()
-        };
-        let must_sweep = !start.is_root() && self.swept_until < start.offset;
-        if !must_sweep && last_expired(objects.host.now(), keep_ms).is_none() {
-            return Ok(());
-        }
-        let others = match &self.other_generations {
-            Some(others) => others,
-            None => self.other_generations.insert(self.find_other_generations(catalog).await?),
-        };
-        // This log may lack the topics of another generation, and a restore of that one needs them.
-        let keep_at = |now: Millis| {
-            let unexpired = others.iter().filter(|(last, ms)| now.since(*last) <= *ms);
-            unexpired.map(|(_, ms)| *ms).fold(keep_ms, i64::max)
-        };
-        let now = objects.host.now();
-        if !must_sweep && last_expired(now, keep_at(now)).is_none() {
-            return Ok(());
-        }
-        // Both clocks must agree, so that one wrong clock cannot delete months of messages.
-        let now = objects.probe(&tiered.options.writer).await?.min(objects.host.now());
-        let keep_ms = keep_at(now);
-        if let Some(ObjectName { to, time, .. }) = last_expired(now, keep_ms) {
-            let name = ObjectName::new(ObjectKind::Start, to, to, time);
-            objects.put(EncodedObject { name, content: Vec::new() }).await?;
-            skua_coverage::info!(before = to.offset, "messages in the object store have expired");
-        }
-        if must_sweep {
-            self.sweep(start, now.plus(-keep_ms)).await?;
-            self.swept_until = start.offset;
+    /// Deletes the earlier tips of this chain, except those after which another generation branches off.
+    async fn prune_tips(&mut self, chain: &IndexChain, tips: &ObjectListing) -> Result<()> {
+        let Some(last) = chain.last().filter(|last| tips.contains_key(last)) else { return Ok(()) };
+        self.tip_rounds.retain(|tip, _| tips.contains_key(tip));
+        for &tip in tips.keys().filter(|tip| tip.to.offset < last.to.offset) {
+            let rounds = self.tip_rounds.entry(tip).or_default();
+            *rounds += 1;
+            // A replaced tail looks like a branch until it is deleted, so a tip is looked at again.
+            if rounds.is_power_of_two() && intact(self.is_needless(chain, tip).await)? == Some(true)
+            {
+                self.tiered.objects.delete_tip(tip).await?;
+            }
         }
         Ok(())
     }
 
-    async fn find_other_generations(&self, catalog: &ObjectCatalog) -> Result<Vec<(Millis, i64)>> {
-        let objects = &self.tiered.objects;
-        let listed = objects.list(ObjectKind::Index, 0..u64::MAX).await?;
-        let continued: BTreeSet<_> = listed.keys().map(|it| it.from).chain(catalog.end()).collect();
-        let mut others = Vec::new();
-        for (&last, &modified) in listed.iter().filter(|(it, _)| !continued.contains(&it.to)) {
-            let head = intact(objects.head(last).await)?;
-            others.extend(head.map(|head| (last.time.max(modified), head.reserve_ms)));
+    /// Whether a tip lies on this chain, and only this chain goes on from there.
+    async fn is_needless(&self, chain: &IndexChain, tip: ObjectName) -> Result<bool> {
+        let next = chain.containing(&self.tiered.cache.reader(), tip.to.offset).await?;
+        let Some(next) = next.filter(|next| next.from == tip.to) else { return Ok(false) };
+        let listed = self.tiered.objects.list(ObjectKind::Segment, next.offsets()).await?;
+        let own = BTreeSet::from_iter(leading_to([next.to], listed.keys().copied().collect()));
+        let points = BTreeSet::from_iter(own.iter().map(|it| it.from).chain([tip.to]));
+        Ok(listed.keys().all(|it| own.contains(it) || !points.contains(&it.from)))
+    }
+
+    /// First an object says where the chain starts now. A later round deletes the objects before it,
+    /// when this broker and its replicas have seen that start.
+    async fn expire(
+        &mut self,
+        chain: &IndexChain,
+        tips: &ObjectListing,
+        keep_ms: i64,
+    ) -> Result<()> {
+        let tiered = self.tiered.clone();
+        let objects = &tiered.objects;
+        let unswept = chain.expired().filter(|start| self.swept_until < start.to.offset);
+        if unswept.is_none()
+            && self.last_expired(chain, objects.host.now(), keep_ms).await?.is_none()
+        {
+            return Ok(());
         }
-        Ok(others)
+        // Both clocks must agree, so that one wrong clock cannot delete months of messages.
+        let now = objects.probe(&tiered.options.writer).await?.min(objects.host.now());
+        let keep_ms = keep_ms.max(self.kept_by_other_generations(chain, tips, now).await?);
+        if let Some(index) = self.last_expired(chain, now, keep_ms).await? {
+            self.put_start(index).await?;
+            let before = index.to.offset;
+            skua_coverage::info!(before, "messages in the object store have expired");
+        }
+        if let Some(start) = unswept {
+            self.sweep(start.to, tips, now.plus(-keep_ms)).await?;
+            self.swept_until = start.to.offset;
+        }
+        Ok(())
+    }
+
+    async fn put_start(&self, ObjectName { to, time, .. }: ObjectName) -> Result<()> {
+        let name = ObjectName::new(ObjectKind::Start, to, to, time);
+        self.tiered.objects.put(EncodedObject { name, content: Vec::new() }).await
+    }
+
+    /// Goes through the indexes in their order, because a bisection would trust one wrong time.
+    async fn last_expired(
+        &self,
+        chain: &IndexChain,
+        now: Millis,
+        keep_ms: i64,
+    ) -> Result<Option<ObjectName>> {
+        let (store, reader) = (&self.tiered.store, self.tiered.cache.reader());
+        let needed_from = lock(&self.tiered.status).needed_from;
+        let needed_file = needed_from - needed_from % store.commit_log_file_size();
+        let until = store.min_physical_offset().0.min(needed_file);
+        let (mut at, mut last) = (chain.start().unwrap_or_default().offset, None);
+        for _ in 0..EXPIRED_INDEXES_MAX {
+            let next = intact(chain.containing(&reader, at).await)?.flatten();
+            let has_expired =
+                |it: &ObjectName| it.to.offset <= until && now.since(it.time) > keep_ms;
+            let Some(index) = next.filter(has_expired) else { break };
+            (at, last) = (index.to.offset, Some(index));
+        }
+        // A start needs a time, because tools compare it with the objects of other generations.
+        Ok(last.filter(|it| it.has_records()))
+    }
+
+    /// The longest `reserve.time` in milliseconds that still counts in another generation. This log may lack
+    /// the topics of that one, and a restore of it needs them.
+    async fn kept_by_other_generations(
+        &self,
+        chain: &IndexChain,
+        tips: &ObjectListing,
+        now: Millis,
+    ) -> Result<i64> {
+        let (reader, mut longest_ms) = (self.tiered.cache.reader(), 0);
+        for (&tip, &modified) in tips {
+            if intact(chain.has_point(&reader, tip.to).await)? != Some(true)
+                && let Some(head) = intact(reader.head(tip).await)?
+                && now.since(tip.time.max(modified)) <= head.reserve_ms
+            {
+                longest_ms = longest_ms.max(head.reserve_ms);
+            }
+        }
+        Ok(longest_ms)
+    }
+
+    /// The indexes before `start` that are not deleted yet, with those of other generations beside them.
+    async fn list_unswept(&self, start: LogPosition) -> Result<Vec<ObjectName>> {
+        let (file_size, mut listed) = (self.tiered.store.commit_log_file_size(), Vec::new());
+        let mut end = start.offset;
+        loop {
+            let from = end.saturating_sub(FILES_PER_LISTING * file_size);
+            listed.splice(
+                ..0,
+                self.tiered.objects.list(ObjectKind::Index, from..end).await?.into_keys(),
+            );
+            let first = leading_to([start], listed.clone()).first().copied();
+            if from == 0 || first.is_none_or(|first| first.from.offset > from + file_size) {
+                return Ok(listed);
+            }
+            end = from;
+        }
     }
 
     /// Deletes the objects of this log that end before `start` and before `time`. The checksums in the
     /// names lead from `start` only to them, so other generations and other logs stay.
-    async fn sweep(&self, start: LogPosition, time: Millis) -> Result<()> {
+    async fn sweep(&self, start: LogPosition, tips: &ObjectListing, time: Millis) -> Result<()> {
         let objects = &self.tiered.objects;
-        let listed = objects.list_indexes(0..start.offset).await?;
-        if !ObjectsByEnd::of(listed.keys().copied()).has_expired_before(start) {
+        let (listed, starts) = (self.list_unswept(start).await?, objects.starts().await?);
+        if starts.keys().all(|it| it.to != start) {
             return Ok(());
         }
-        let (starts, indexes): (Vec<_>, Vec<_>) =
-            listed.into_keys().partition(|it| it.kind == ObjectKind::Start);
-        for index in leading_to([start], indexes).into_iter().take_while(|it| it.time < time) {
+        let own = leading_to([start], listed.clone());
+        let expired = &own[..own.iter().take_while(|it| it.time < time).count()];
+        // First the other generations learn that their beginning is gone, so that it counts as no loss.
+        for index in expired {
+            for &branch in listed.iter().filter(|it| it.from == index.from && !own.contains(it)) {
+                self.put_start(branch).await?;
+            }
+            for &tip in tips.keys().filter(|tip| tip.to == index.to) {
+                objects.delete_tip(tip).await?;
+            }
+        }
+        for &index in expired {
             // One index at a time, because a listing of all segments could take minutes.
-            let listed =
-                objects.list(ObjectKind::Segment, index.from.offset..index.to.offset).await?;
+            let listed = objects.list(ObjectKind::Segment, index.offsets()).await?;
             let named = intact(objects.head(index).await)?.unwrap_or_default().segments;
             let ends = named.iter().map(|it| it.to).chain([index.to]);
             let mut old = leading_to(ends, listed.into_keys().collect());
-            old.extend(starts.iter().filter(|it| it.to == index.from));
+            old.extend(starts.keys().filter(|it| it.to == index.from));
             for some in old.chunks(CONCURRENT_DELETIONS_MAX) {
                 let deletions: Vec<_> = some.iter().map(|it| objects.delete(*it)).collect();
                 join_all(deletions).await.into_iter().collect::<Result<()>>()?;

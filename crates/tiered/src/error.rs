@@ -9,6 +9,13 @@ pub enum TieredError {
     Missing(String),
     #[error("the object {0} is damaged")]
     Damaged(String),
+    #[error("the object {0} is archived, and cannot be read")]
+    Archived(String),
+    #[error(
+        "the object {path} has format {format}, which this version of Skua cannot read. Skua 0.3.0 \
+         has written format 1. Use the version that has written it, or give tieredStoreUrl a new prefix"
+    )]
+    Format { path: String, format: u8 },
     #[error("the objects that end at physical offset {0} are missing")]
     Gap(u64),
     /// The server has answered, and another attempt would get the same answer.
@@ -21,9 +28,9 @@ pub enum TieredError {
 }
 
 impl TieredError {
-    /// Whether the server works, but an object is missing or damaged.
+    /// Whether the server works, but an object is missing, damaged or archived.
     pub(crate) fn is_of_object(&self) -> bool {
-        matches!(self, Self::Missing(_) | Self::Damaged(_) | Self::Gap(_))
+        matches!(self, Self::Missing(_) | Self::Damaged(_) | Self::Archived(_) | Self::Gap(_))
     }
 }
 
@@ -38,5 +45,13 @@ macro_rules! from_store {
 }
 
 from_store!(DiskError, OpenError, ReadError, ReplicateError);
+
+/// Turns a missing, damaged or archived object into `None`.
+pub(crate) fn intact<T>(fetched: Result<T>) -> Result<Option<T>> {
+    match fetched {
+        Err(error) if error.is_of_object() => Ok(None),
+        fetched => fetched.map(Some),
+    }
+}
 
 pub(crate) type Result<T> = std::result::Result<T, TieredError>;

@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! a row:  | 2 n | n topic | 4 queue id | 8 start | 8 first | 8 end | 8 last | 8 time | 8 before | 2 runs |
-//! a run:  | 2 number of the segment | 8 end | 8 time |
+//! a run:  | 2 number of the segment | 8 end | 8 time | 16 location of its only page, or zeros |
 //! ```
 
 use std::collections::BTreeMap;
@@ -18,13 +18,13 @@ use smol_str::SmolStr;
 
 use crate::name::{LogPosition, ObjectKind, ObjectName};
 use crate::object::{
-    ByteReader, EncodedObject, KeySlot, ObjectHeader, PageKey, PageKind, PageWriter,
+    ByteReader, EncodedObject, KeySlot, ObjectHeader, PageKey, PageKind, PageLocation, PageWriter,
     VerifiedObject, put_text, slot, slots,
 };
 use crate::options::{ObjectSizes, TopicChange, TopicChanges};
-use crate::segment::{StoredEntry, all_entries};
+use crate::segment::{StoredEntry, entries};
 
-const QUEUE_RANGE_ENTRY_LEN: usize = 18;
+const QUEUE_RANGE_ENTRY_LEN: usize = 18 + PageLocation::ENCODED_LEN;
 /// An index ends when its keys and runs need this much memory.
 const INDEX_BUILDER_BYTES_MAX: usize = 24 << 20;
 
@@ -48,6 +48,8 @@ pub(crate) struct SegmentQueueRange {
     /// The queue offset after the last one, and its store time.
     pub end: u64,
     pub time: Millis,
+    /// Set if they are all in one page. A reader then needs no head of the segment.
+    pub page: Option<PageLocation>,
 }
 
 /// A row in a page of an index.
@@ -68,6 +70,7 @@ impl IndexRow<'_> {
                 segment: input.u16()?,
                 end: input.u64()?,
                 time: input.time()?,
+                page: Some(PageLocation::read(&mut input)?).filter(|it| it.content_len > 0),
             })
         })
     }
@@ -149,21 +152,24 @@ impl IndexBuilder {
         assert_eq!(object.name.from, self.end(), "the segments of an index follow each other");
         let segment = self.segments.len() as u16;
         self.segments.push(object.name);
-        let entries: Vec<_> = all_entries(object).filter(|entry| entry.messages > 0).collect();
-        for run in entries.chunk_by(|a, b| (a.queue, a.topic) == (b.queue, b.topic)) {
-            let (first, last) = (&run[0], &run[run.len() - 1]);
+        let pages = object.pages(PageKind::Records);
+        let all = pages.flat_map(|(at, page)| entries(object.name, page).map(move |it| (it, at)));
+        let all: Vec<_> = all.filter(|(entry, _)| entry.messages > 0).collect();
+        for run in all.chunk_by(|(a, _), (b, _)| (a.queue, a.topic) == (b.queue, b.topic)) {
+            let ((first, first_page), (last, last_page)) = (&run[0], &run[run.len() - 1]);
             let row = self.rows.entry((first.topic.into(), first.queue));
             let row = row.or_insert_with(|| PendingIndexRow::beginning_with(first));
             // The topic was deleted and created again.
-            if let Some(first) = run.iter().rfind(|entry| entry.offset == 0) {
+            if let Some((first, _)) = run.iter().rfind(|(entry, _)| entry.offset == 0) {
                 *row = PendingIndexRow::beginning_with(first);
             }
             let (end, time) = (last.end(), last.time);
             row.state = QueueState { end, last: last.position, time, ..row.state };
-            row.runs.push(SegmentQueueRange { segment, end, time });
+            let page = Some(*first_page).filter(|it| it == last_page);
+            row.runs.push(SegmentQueueRange { segment, end, time, page });
             self.runs += 1;
         }
-        for entry in entries.iter().filter(|entry| entry.topic == METADATA_TOPIC) {
+        for (entry, _) in all.iter().filter(|(entry, _)| entry.topic == METADATA_TOPIC) {
             let changes = Record::parse(entry.bytes).map(|record| topic_changes(&record));
             for (topic, change) in changes.unwrap_or_default() {
                 if change == TopicChange::Deleted {
@@ -171,7 +177,7 @@ impl IndexBuilder {
                 }
             }
         }
-        let hashes = object.pages(PageKind::Keys).flat_map(|page| slots(page, 0));
+        let hashes = object.pages(PageKind::Keys).flat_map(|(_, page)| slots(page, 0));
         self.keys.extend(hashes.map(|(hash, _)| slot(hash, segment)));
     }
 
@@ -186,9 +192,9 @@ impl IndexBuilder {
 
     pub(crate) fn finish(self, head: ObjectHeader, sizes: ObjectSizes) -> EncodedObject {
         let last = self.segments.iter().rfind(|segment| segment.has_records());
-        let time = last.map_or(Millis(0), |last| last.time);
+        let time = last.or(head.links.last().map(|it| &it.name)).map_or(Millis(0), |it| it.time);
         let name = ObjectName::new(ObjectKind::Index, self.from, self.end(), time);
-        let mut pages = PageWriter::new(BytesMut::new());
+        let mut pages = PageWriter::new(BytesMut::new(), sizes);
         for ((topic, queue), PendingIndexRow { state, before, runs }) in self.rows {
             let out = &mut pages.open;
             put_text(out, &topic);
@@ -203,6 +209,7 @@ impl IndexBuilder {
                 out.put_u16(run.segment);
                 out.put_u64(run.end);
                 out.put_i64(run.time.0);
+                run.page.unwrap_or_default().put(out);
             }
             pages.last = PageKey { topic, queue, ..PageKey::default() };
             if pages.open.len() >= sizes.small_page() {

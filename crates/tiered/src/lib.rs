@@ -12,9 +12,11 @@ mod bucket;
 mod buffer;
 mod cache;
 mod catalog;
+mod chain;
 mod cleaner;
 mod deletion_guard;
 mod error;
+mod generation;
 mod index;
 mod lookup;
 mod name;
@@ -22,20 +24,26 @@ mod object;
 mod objects;
 mod options;
 mod ownership;
+mod read_ahead;
 mod restore;
+mod restore_plan;
 mod retention;
 mod segment;
 mod tiered_store;
 mod uploader;
 
-pub use backup::{Backup, BackupGeneration};
-pub use bucket::{Bucket, BucketError, ListedObject, TieredRuntime};
+pub use backup::Backup;
+pub use bucket::{Bucket, BucketError, ListedObject, ListedPage, TieredRuntime};
+pub use cache::PinnedPages;
 pub use catalog::TieredQueue;
 pub use error::TieredError;
-pub use lookup::{Message, PinnedPages};
+pub use generation::BackupGeneration;
+pub use lookup::Message;
 pub use options::{
-    ObjectSizes, SnapshotPosition, TieredOptions, TopicChange, TopicChanges, UploadSource,
+    ObjectSizes, SnapshotPosition, TieredOptions, ToolOptions, TopicChange, TopicChanges,
+    UploadSource,
 };
-pub use restore::{RestorePlan, RestoreTarget};
+pub use restore::{RestoreStep, RestoreTarget};
+pub use restore_plan::RestorePlan;
 pub use tiered_store::{PendingRead, TieredStore, check_switched_off};
 pub use uploader::UploadWorker;

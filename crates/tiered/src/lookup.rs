@@ -1,23 +1,27 @@
 //! Finds messages in the objects: by queue offset, by time, by physical offset and by key.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 use skua_protocol::record::Record;
-use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use skua_store::KeyQuery;
 
-use crate::cache::{CacheEntry, ObjectCache};
+use crate::cache::{ObjectReader, yield_once};
 use crate::catalog::{ObjectCatalog, TieredQueue};
 use crate::error::{Result, TieredError};
-use crate::index::rows;
+use crate::index::{SegmentQueueRange, rows};
 use crate::name::ObjectName;
-use crate::object::{ObjectHeader, ObjectPage, PageKind, slots};
+use crate::object::{ObjectHeader, PageKind, PageLocation, slots};
 use crate::segment::{StoredEntry, entries, key_hash};
 
+/// The most lost indexes that a search goes around. A bisection of ten years needs 24 steps.
+const LOST_INDEXES_MAX: usize = 32;
+/// The most segments of an index that a search returns.
+const RUNS_MAX: usize = 64;
 /// The most messages of one read.
 const MESSAGES_PER_READ_MAX: usize = 256;
 /// The most links of one read, because each may need a page of its own.
@@ -50,10 +54,6 @@ impl Message {
     }
 }
 
-/// Keeps pages in the cache until it is dropped.
-#[derive(Clone, Default)]
-pub struct PinnedPages(Arc<Mutex<Vec<Arc<CacheEntry>>>>);
-
 /// The first message that has this queue offset or a later one, and that was not stored before `time`.
 #[derive(Clone, Copy)]
 pub(crate) struct SeekTarget {
@@ -70,6 +70,20 @@ impl SeekTarget {
     fn is_reached(self, end: u64, time: Millis) -> bool {
         end > self.offset && time >= self.time
     }
+
+    /// Whether the target in `queue` is after an entry of a segment. A segment can also have the messages of
+    /// a deleted topic with the same name.
+    fn is_after(
+        self,
+        queue: &TieredQueue,
+        of_entry: (&str, u32),
+        position: u64,
+        (end, time): (u64, Millis),
+    ) -> bool {
+        let key = (queue.topic.as_str(), queue.queue);
+        of_entry < key
+            || of_entry == key && (position < queue.state.start || !self.is_reached(end, time))
+    }
 }
 
 /// The messages of a queue in one page, from a target on.
@@ -81,50 +95,30 @@ pub(crate) struct LookupResult {
     pub page_end: u64,
 }
 
+/// The messages of a queue in one segment.
+type Run = (ObjectName, SegmentQueueRange);
+
+/// An index in which a queue has reached a target.
+struct IndexHit {
+    /// The queue's runs in that index, from the target on.
+    runs: Vec<Run>,
+    /// No earlier index has the target.
+    is_first: bool,
+}
+
 /// One search.
 #[derive(Clone)]
 pub(crate) struct MessageLookup {
-    pub cache: Arc<ObjectCache>,
+    pub reader: ObjectReader,
     pub catalog: Arc<ObjectCatalog>,
-    pub pins: PinnedPages,
 }
 
 impl MessageLookup {
-    fn damaged(&self, name: ObjectName) -> TieredError {
-        self.cache.objects.note_damaged(name)
-    }
-
-    async fn get(&self, name: ObjectName, page: Option<&ObjectPage>) -> Result<Arc<CacheEntry>> {
-        let cached = self.cache.get(name, page).await?;
-        lock(&self.pins.0).push(cached.clone());
-        Ok(cached)
-    }
-
-    async fn head(&self, name: ObjectName) -> Result<Arc<ObjectHeader>> {
-        match &*self.get(name, None).await? {
-            CacheEntry::Head(head) => Ok(head.clone()),
-            CacheEntry::Page(_) => Err(self.damaged(name)),
-        }
-    }
-
-    async fn page(
-        &self,
-        name: ObjectName,
-        head: &ObjectHeader,
-        number: Option<usize>,
-    ) -> Result<Bytes> {
-        let page = number.and_then(|it| head.pages.get(it)).ok_or_else(|| self.damaged(name))?;
-        match &*self.get(name, Some(page)).await? {
-            CacheEntry::Page(bytes) => Ok(bytes.clone()),
-            CacheEntry::Head(_) => Err(self.damaged(name)),
-        }
-    }
-
     /// The numbers in the slots of an object that have this key, ascending.
     async fn numbers(&self, name: ObjectName, kind: PageKind, key: u32) -> Result<Vec<usize>> {
-        let (head, mut numbers) = (self.head(name).await?, Vec::new());
+        let (head, mut numbers) = (self.reader.head(name).await?, Vec::new());
         for number in head.pages_from(kind, |last| last.position < u64::from(key)) {
-            let page = self.page(name, &head, Some(number)).await?;
+            let page = self.reader.nth_page(name, &head, Some(number)).await?;
             numbers
                 .extend(slots(&page, key).take_while(|it| it.0 == key).map(|it| usize::from(it.1)));
             if head.pages[number].last.position > u64::from(key) {
@@ -134,39 +128,127 @@ impl MessageLookup {
         Ok(numbers)
     }
 
-    /// The segment that has the target; `None` if the target is after the last message.
-    async fn segment_of(
+    /// Returns `None` if the target is after this index.
+    async fn probe(
         &self,
+        index: ObjectName,
         queue: &TieredQueue,
         target: SeekTarget,
-    ) -> Result<Option<ObjectName>> {
-        let (indexes, key) = (&self.catalog.indexes, (queue.topic.as_str(), queue.queue));
-        let mut low = indexes.partition_point(|it| it.to.offset <= queue.state.start);
-        let mut high = indexes.partition_point(|it| it.from.offset <= queue.state.last);
-        // The search of a queue whose messages are all in a gap must meet that gap.
-        high = high.max(usize::from(self.catalog.has_gap));
-        let mut found = Ok(None);
-        while low < high {
-            let middle = low + (high - low) / 2;
-            let (index, head) = (indexes[middle], self.head(indexes[middle]).await?);
-            let number =
-                head.pages_from(PageKind::Queues, |it| (it.topic.as_str(), it.queue) < key).next();
-            let page = self.page(index, &head, number).await?;
-            let row = rows(&page).find(|row| (row.topic, row.queue) == key);
-            let row = row.ok_or_else(|| self.damaged(index))?;
-            if !target.is_reached(row.state.end, row.state.time) {
-                low = middle + 1;
-                continue;
-            }
-            high = middle;
-            let run = row.runs().find(|run| target.is_reached(run.end, run.time));
-            let segment = run.and_then(|run| head.segments.get(usize::from(run.segment)));
-            found = match segment {
-                Some(segment) if middle > 0 || target.offset >= row.before => Ok(Some(*segment)),
-                _ => Err(TieredError::Gap(index.from.offset)),
-            };
+    ) -> Result<Option<IndexHit>> {
+        if index.time < target.time {
+            return Ok(None);
         }
-        found
+        let (head, key) = (self.reader.head(index).await?, (queue.topic.as_str(), queue.queue));
+        let mut numbers =
+            head.pages_from(PageKind::Queues, |it| (it.topic.as_str(), it.queue) < key);
+        let page = self.reader.nth_page(index, &head, numbers.next()).await?;
+        let row = rows(&page).find(|row| (row.topic, row.queue) == key);
+        let row = row.ok_or_else(|| self.reader.damaged(index))?;
+        if !target.is_reached(row.state.end, row.state.time) {
+            return Ok(None);
+        }
+        let runs = row.runs().skip_while(|run| !target.is_reached(run.end, run.time));
+        let named =
+            |run: SegmentQueueRange| Some((*head.segments.get(usize::from(run.segment))?, run));
+        let runs: Option<_> = runs.take(RUNS_MAX).map(named).collect();
+        let runs = runs.ok_or_else(|| self.reader.damaged(index))?;
+        Ok(Some(IndexHit { runs, is_first: row.before <= target.offset }))
+    }
+
+    /// Bisects the indexes. Returns the run that has the target, and some after it; none if the target is
+    /// after the last message. A lost index fails only the searches for its own messages.
+    async fn runs_from(&self, queue: &TieredQueue, target: SeekTarget) -> Result<Vec<Run>> {
+        let (mut low, mut high) = (queue.state.start, queue.state.last.saturating_add(1));
+        // The lost indexes between `low` and `high`, ascending. The search first looks after them.
+        let (mut lost, mut lost_count) = (Vec::<(ObjectName, TieredError)>::new(), 0);
+        let (mut found, mut has_miss) = (Ok(Vec::new()), false);
+        loop {
+            let from = lost.last().map_or(low, |(index, _)| index.to.offset);
+            let some = self.catalog.indexes.some_in(&self.reader, from..high).await?;
+            let Some(&index) = some.get(some.len() / 2) else {
+                let Some((index, error)) = lost.pop() else { break };
+                (high, found) = (index.from.offset, Err(error));
+                continue;
+            };
+            if index.time >= target.time && !self.reader.has_head(index) {
+                yield_once().await;
+                some.iter().for_each(|it| self.reader.prefetch(*it, None));
+            }
+            match self.probe(index, queue, target).await {
+                Ok(None) => (low, lost, has_miss) = (index.to.offset, Vec::new(), true),
+                Ok(Some(hit)) if hit.is_first && !hit.runs.is_empty() => return Ok(hit.runs),
+                Ok(Some(hit)) if !hit.runs.is_empty() => {
+                    (high, found) = (index.from.offset, Ok(hit.runs));
+                }
+                Ok(Some(_)) => {
+                    (high, found) = (index.from.offset, Err(TieredError::Gap(index.from.offset)));
+                }
+                Err(error) if error.is_of_object() && lost_count < LOST_INDEXES_MAX => {
+                    lost.push((index, error));
+                    lost_count += 1;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        match found {
+            // The target is before the first index.
+            Ok(_) if !has_miss => Err(TieredError::Gap(high)),
+            found => found,
+        }
+    }
+
+    /// The numbers of the pages of a segment that have a queue's messages, from the target on.
+    fn pages_from(head: &ObjectHeader, queue: &TieredQueue, target: SeekTarget) -> Range<usize> {
+        head.pages_from(PageKind::Records, |it| {
+            target.is_after(queue, (it.topic.as_str(), it.queue), it.position, (it.end, it.time))
+        })
+    }
+
+    /// Starts to fetch about `window` bytes of a queue, but at least two pages. A page counts as at least
+    /// `page_cost` bytes, because each one needs a call.
+    pub(crate) async fn prefetch(
+        &self,
+        queue: &TieredQueue,
+        mut offset: u64,
+        (window, page_cost): (usize, usize),
+    ) -> Result<()> {
+        let (mut bytes, mut count) = (0, 0);
+        let mut fetches_more = |segment, page: PageLocation| {
+            self.reader.prefetch(segment, Some(page));
+            (bytes, count) = (bytes + page_cost.max(page.content_len as usize), count + 1);
+            bytes < window || count < 2
+        };
+        while offset < queue.state.end {
+            let (from, runs) = (offset, self.runs_from(queue, SeekTarget::at(offset)).await?);
+            for (nth, &(segment, run)) in runs.iter().enumerate() {
+                let target = SeekTarget::at(std::mem::replace(&mut offset, run.end));
+                if let Some(page) = run.page {
+                    if !fetches_more(segment, page) {
+                        return Ok(());
+                    }
+                    continue;
+                }
+                // Each of these runs has more than one page.
+                let later = runs[nth..].iter().take(2 + window / (8 * page_cost));
+                later.for_each(|(segment, run)| self.reader.prefetch(*segment, run.page));
+                let head = self.reader.head(segment).await?;
+                for page in &head.pages[Self::pages_from(&head, queue, target)] {
+                    if !fetches_more(segment, page.location) {
+                        return Ok(());
+                    }
+                    let last = &page.last;
+                    if (&last.topic, last.queue) != (&queue.topic, queue.queue)
+                        || last.end >= run.end
+                    {
+                        break;
+                    }
+                }
+            }
+            if offset <= from {
+                break;
+            }
+        }
+        Ok(())
     }
 
     pub(crate) async fn find(
@@ -178,22 +260,23 @@ impl MessageLookup {
         if !target.is_reached(queue.state.end, queue.state.time) {
             return Ok(LookupResult::default());
         }
-        let Some(segment) = self.segment_of(queue, target).await? else {
+        let Some(&(segment, run)) = self.runs_from(queue, target).await?.first() else {
             return Ok(LookupResult::default());
         };
-        let (head, key) = (self.head(segment).await?, (queue.topic.as_str(), queue.queue));
-        // A segment can also have the messages of a deleted topic with the same name.
-        let is_before = |other: (&str, u32), position: u64, end: u64, time: Millis| {
-            other < key
-                || other == key && (position < queue.state.start || !target.is_reached(end, time))
+        let page = match run.page {
+            Some(page) => self.reader.page(segment, page).await?,
+            None => {
+                let head = self.reader.head(segment).await?;
+                let number = Self::pages_from(&head, queue, target).next();
+                self.reader.nth_page(segment, &head, number).await?
+            }
         };
-        let mut numbers = head.pages_from(PageKind::Records, |it| {
-            is_before((it.topic.as_str(), it.queue), it.position, it.end, it.time)
-        });
-        let page = self.page(segment, &head, numbers.next()).await?;
+        let is_before = |it: &StoredEntry<'_>| {
+            target.is_after(queue, (it.topic, it.queue), it.position, (it.end(), it.time))
+        };
         let own = entries(segment, &page)
-            .skip_while(|it| is_before((it.topic, it.queue), it.position, it.end(), it.time))
-            .take_while(|it| (it.topic, it.queue) == key);
+            .skip_while(is_before)
+            .take_while(|it| (it.topic, it.queue) == (queue.topic.as_str(), queue.queue));
         let mut found = LookupResult::default();
         for entry in own {
             found.page_end = entry.end();
@@ -201,7 +284,7 @@ impl MessageLookup {
                 found.messages.push(Message::new(&page, &entry));
             }
         }
-        if found.messages.is_empty() { Err(self.damaged(segment)) } else { Ok(found) }
+        if found.messages.is_empty() { Err(self.reader.damaged(segment)) } else { Ok(found) }
     }
 
     /// Gives the links their records, and drops the messages after too many of them.
@@ -235,23 +318,18 @@ impl MessageLookup {
         position: u64,
         is_wanted: impl Fn(&StoredEntry<'_>) -> bool,
     ) -> Result<Option<Bytes>> {
-        let containing = |names: &[ObjectName]| {
-            let name = names.get(names.partition_point(|it| it.to.offset <= position));
-            name.filter(|it| it.from.offset <= position).copied()
+        let Some(index) = self.catalog.indexes.containing(&self.reader, position).await? else {
+            return Ok(None);
         };
-        let Some(index) = containing(&self.catalog.indexes) else {
-            let gap =
-                self.catalog.start().filter(|it| self.catalog.has_gap && position < it.offset);
-            return gap.map_or(Ok(None), |it| Err(TieredError::Gap(it.offset)));
-        };
-        let segment = containing(&self.head(index).await?.segments);
-        let segment = segment.ok_or_else(|| self.damaged(index))?;
+        let head = self.reader.head(index).await?;
+        let segment = head.segments.iter().find(|it| it.offsets().contains(&position));
+        let segment = *segment.ok_or_else(|| self.reader.damaged(index))?;
         let key = (position - segment.from.offset) as u32;
         let Some(number) = self.numbers(segment, PageKind::Positions, key).await?.pop() else {
             return Ok(None);
         };
-        let head = self.head(segment).await?;
-        let page = self.page(segment, &head, Some(number)).await?;
+        let head = self.reader.head(segment).await?;
+        let page = self.reader.nth_page(segment, &head, Some(number)).await?;
         let entry =
             entries(segment, &page).find(|it| it.position == position && !it.bytes.is_empty());
         Ok(entry.filter(is_wanted).map(|entry| page.slice_ref(entry.bytes)))
@@ -265,22 +343,32 @@ impl MessageLookup {
     ) -> Result<BTreeMap<u64, Bytes>> {
         let hash = key_hash(query.topic, query.kind, query.key);
         let (mut found, mut len) = (BTreeMap::new(), 0);
-        for indexes in
-            indexes_for(&self.catalog.indexes, &query, before).chunks(CONCURRENT_SEARCHES_MAX)
-        {
+        let chain = &self.catalog.indexes;
+        // The index after the last earlier one can begin within the time of the query.
+        let earlier = chain.last_where(&self.reader, |it| it.time <= query.end).await?;
+        let mut end = before
+            .min(earlier.map_or(chain.start(), |it| Some(it.to)).unwrap_or_default().offset + 1);
+        loop {
             let mut searches = Vec::new();
-            for index in indexes {
-                searches.push(self.unpinned().segments_with(*index, hash));
+            while searches.len() < CONCURRENT_SEARCHES_MAX
+                && let Some(index) = self.unpinned().index_before(end, &query).await?
+            {
+                searches.push(self.unpinned().segments_with(index, hash));
+                end = index.from.offset;
+            }
+            if searches.is_empty() {
+                return Ok(found);
             }
             let segments = join_all(searches).await.into_iter().collect::<Result<Vec<_>>>()?;
             for segment in segments.concat() {
                 if segment.from.offset >= before || segment.time < query.begin {
                     continue;
                 }
-                let head = self.unpinned().head(segment).await?;
+                let head = self.unpinned().reader.head(segment).await?;
                 let numbers = self.unpinned().numbers(segment, PageKind::Keys, hash).await?;
                 for number in numbers.into_iter().rev() {
-                    let page = self.unpinned().page(segment, &head, Some(number)).await?;
+                    let page =
+                        self.unpinned().reader.nth_page(segment, &head, Some(number)).await?;
                     let matches = |it: &StoredEntry<'_>| {
                         it.topic == query.topic
                             && it.position < before
@@ -298,33 +386,30 @@ impl MessageLookup {
                 }
             }
         }
-        Ok(found)
+    }
+
+    /// The last index that begins before a physical offset, unless it is older than a query.
+    pub(crate) async fn index_before(
+        &self,
+        end: u64,
+        query: &KeyQuery<'_>,
+    ) -> Result<Option<ObjectName>> {
+        let chain = &self.catalog.indexes;
+        let Some(last) = end.min(chain.end().unwrap_or_default().offset).checked_sub(1) else {
+            return Ok(None);
+        };
+        Ok(chain.containing(&self.reader, last).await?.filter(|it| it.time >= query.begin))
     }
 
     /// For a search that reads more than the cache can hold.
     fn unpinned(&self) -> Self {
-        Self { pins: PinnedPages::default(), ..self.clone() }
+        Self { reader: self.reader.cache.reader(), catalog: self.catalog.clone() }
     }
 
     /// The segments of an index that have the hash of a key, newest first.
     async fn segments_with(self, index: ObjectName, hash: u32) -> Result<Vec<ObjectName>> {
         let numbers = self.numbers(index, PageKind::Keys, hash).await?;
-        let head = self.head(index).await?;
+        let head = self.reader.head(index).await?;
         Ok(numbers.into_iter().rev().filter_map(|it| head.segments.get(it).copied()).collect())
     }
-}
-
-/// The indexes that may have messages from the time of a search, newest first.
-pub(crate) fn indexes_for(
-    all: &[ObjectName],
-    query: &KeyQuery<'_>,
-    before: u64,
-) -> Vec<ObjectName> {
-    let may_match = |nth: &usize| {
-        let (index, earlier) = (all[*nth], all[..*nth].last());
-        index.from.offset < before
-            && index.time >= query.begin
-            && earlier.is_none_or(|earlier| earlier.time <= query.end)
-    };
-    (0..all.len()).rev().filter(may_match).map(|nth| all[nth]).collect()
 }

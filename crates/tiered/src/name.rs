@@ -2,11 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::ops::Range;
 
 use skua_protocol::Millis;
 
 /// No object is longer, because a record has at most 256 MiB.
-const OBJECT_LEN_MAX: u64 = 512 << 20;
+pub(crate) const OBJECT_LEN_MAX: u64 = 512 << 20;
+/// No object covers more of the log, because no log file is longer.
+pub(crate) const COVERED_BYTES_MAX: u64 = i32::MAX as u64;
 
 /// A position in one log. Logs that differ before it have different checksums there.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -68,7 +71,8 @@ pub(crate) struct ObjectName {
     pub from: LogPosition,
     pub to: LogPosition,
     pub kind: ObjectKind,
-    /// The store time of the last record; 0 if there is none.
+    /// The store time of the last record; 0 if there is none. An index without records repeats the time of
+    /// the index before it.
     pub time: Millis,
     /// The bytes of the whole object.
     pub len: u64,
@@ -101,7 +105,7 @@ impl ObjectName {
         };
         let covered = name.to.offset.checked_sub(name.from.offset)?;
         let is_valid = (covered > 0) != (name.kind == ObjectKind::Start)
-            && covered <= i32::MAX as u64
+            && covered <= COVERED_BYTES_MAX
             && name.to.offset <= i64::MAX as u64
             && (u64::from(name.head_len)..=OBJECT_LEN_MAX).contains(&name.len);
         (is_valid && name.to_string() == text).then_some(name)
@@ -109,6 +113,11 @@ impl ObjectName {
 
     pub(crate) fn has_records(self) -> bool {
         self.time.0 > 0
+    }
+
+    /// The physical offsets that the object covers.
+    pub(crate) fn offsets(self) -> Range<u64> {
+        self.from.offset..self.to.offset
     }
 }
 
@@ -147,8 +156,6 @@ pub(crate) fn leading_to(
 #[derive(Default)]
 pub(crate) struct ObjectsByEnd {
     by_end: BTreeMap<LogPosition, ObjectName>,
-    /// A chain has expired before each of these.
-    starts: Vec<ObjectName>,
 }
 
 impl ObjectsByEnd {
@@ -160,9 +167,6 @@ impl ObjectsByEnd {
 
     /// If two objects have the same end, a segment counts, or else the first one.
     pub(crate) fn add(&mut self, name: ObjectName) {
-        if name.kind == ObjectKind::Start {
-            return self.starts.push(name);
-        }
         let known = self.by_end.entry(name.to).or_insert(name);
         if name.kind < known.kind {
             *known = name;
@@ -175,7 +179,7 @@ impl ObjectsByEnd {
 
     /// The object before a point; `None` at the start of a chain.
     pub(crate) fn before(&self, point: LogPosition) -> Option<ObjectName> {
-        self.by_end.get(&point).copied().filter(|_| !self.has_expired_before(point))
+        self.by_end.get(&point).copied()
     }
 
     /// The longest chain that ends at a point, oldest first.
@@ -184,26 +188,6 @@ impl ObjectsByEnd {
         let mut chain: Vec<_> = back.collect();
         chain.reverse();
         chain
-    }
-
-    pub(crate) fn has_expired_before(&self, point: LogPosition) -> bool {
-        self.starts.iter().any(|start| start.to == point)
-    }
-
-    /// Whether an object lies before the start of some chain.
-    pub(crate) fn is_expired(&self, name: ObjectName) -> bool {
-        self.starts.iter().any(|start| name.to.offset <= start.to.offset)
-    }
-
-    /// Whether objects are missing before the first one of a chain. Another generation may have let them
-    /// expire. Its start is then later in the log, and later in time.
-    pub(crate) fn is_gap(&self, first: ObjectName) -> bool {
-        let is_later = |start: &ObjectName| {
-            start.to.offset > first.from.offset && first.has_records() && start.time >= first.time
-        };
-        !(first.from.is_root()
-            || self.has_expired_before(first.from)
-            || self.starts.iter().any(is_later))
     }
 }
 

@@ -6,11 +6,15 @@ use std::ops::Range;
 use bytes::{BufMut, Bytes, BytesMut};
 use skua_protocol::Millis;
 use smol_str::SmolStr;
+use zstd::bulk::{Compressor, Decompressor};
 
-use crate::name::ObjectName;
+use crate::name::{COVERED_BYTES_MAX, OBJECT_LEN_MAX, ObjectKind, ObjectName};
+use crate::options::ObjectSizes;
 
-/// The first byte of a head. A release reads no object of a newer format.
-const FORMAT_VERSION: u8 = 1;
+/// The first byte of a head. A release reads only objects of its own format.
+pub(crate) const FORMAT_VERSION: u8 = 2;
+/// The fastest level of Zstandard that also codes the frequency of letters.
+const COMPRESSION_LEVEL: i32 = 1;
 
 /// The pages of an object are in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,21 +44,57 @@ pub(crate) struct PageKey {
 pub(crate) struct ObjectPage {
     pub kind: PageKind,
     pub last: PageKey,
+    pub location: PageLocation,
+}
+
+/// All that a reader needs to fetch and check a page.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct PageLocation {
     /// Counted from the end of the head.
-    range: Range<u64>,
+    at: u32,
+    len: u32,
+    /// The length of the content. The page is compressed if this is not `len`.
+    pub content_len: u32,
     crc: u32,
 }
 
-impl ObjectPage {
-    pub(crate) fn has_content(&self, bytes: &[u8]) -> bool {
-        bytes.len() as u64 == self.range.end - self.range.start
-            && crc32fast::hash(bytes) == self.crc
+impl PageLocation {
+    pub(crate) const ENCODED_LEN: usize = 16;
+
+    pub(crate) fn put(self, out: &mut impl BufMut) {
+        [self.at, self.len, self.content_len, self.crc].into_iter().for_each(|it| out.put_u32(it));
+    }
+
+    pub(crate) fn read(input: &mut ByteReader<'_>) -> Option<Self> {
+        let (at, len) = (input.u32()?, input.u32()?);
+        Some(Self { at, len, content_len: input.u32()?, crc: input.u32()? })
+    }
+
+    /// Counted from the end of the head.
+    fn end(self) -> u64 {
+        u64::from(self.at) + u64::from(self.len)
     }
 
     /// The position of the page in its object.
-    pub(crate) fn range_in(&self, name: ObjectName) -> Range<u64> {
+    pub(crate) fn range_in(self, name: ObjectName) -> Range<u64> {
         let head = u64::from(name.head_len);
-        head + self.range.start..head + self.range.end
+        head + u64::from(self.at)..head + self.end()
+    }
+
+    /// The content of the page. `bytes` are a part of the object, from the position `from` on. Returns
+    /// `None` if they do not have this page.
+    pub(crate) fn content(self, name: ObjectName, from: u64, bytes: &Bytes) -> Option<Bytes> {
+        let Range { start, end } = self.range_in(name);
+        let page = bytes.get(start.checked_sub(from)? as usize..(end - from) as usize)?;
+        if crc32fast::hash(page) != self.crc {
+            return None;
+        }
+        if self.content_len == self.len {
+            return Some(bytes.slice_ref(page));
+        }
+        let len = Decompressor::upper_bound(page)
+            .filter(|len| *len == self.content_len as usize && *len as u64 <= OBJECT_LEN_MAX)?;
+        zstd::bulk::decompress(page, len).ok().map(Bytes::from)
     }
 }
 
@@ -65,6 +105,13 @@ pub(crate) struct RestoreRequirement {
     pub from: u64,
 }
 
+/// An index, and the number of indexes before it in its chain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct IndexLink {
+    pub number: u32,
+    pub name: ObjectName,
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ObjectHeader {
     /// The address of the broker that wrote the object.
@@ -72,10 +119,15 @@ pub(crate) struct ObjectHeader {
     /// The writer's `mappedFileSizeCommitLog`.
     pub file_size: u64,
     pub needs: Option<RestoreRequirement>,
+    /// The object store had the log up to this physical offset when the object was made. Several puts run at
+    /// a time, so only a hole before this offset is a loss.
+    pub copied: u64,
     /// The longest `reserve.time` of the writer's topics in milliseconds. Only an index has this.
     pub reserve_ms: i64,
     /// The segments of an index.
     pub segments: Vec<ObjectName>,
+    /// The links of an index to earlier ones, oldest first.
+    pub links: Vec<IndexLink>,
     pub pages: Vec<ObjectPage>,
 }
 
@@ -104,13 +156,18 @@ impl ObjectHeader {
             self.needs.unwrap_or(RestoreRequirement { as_of: u64::MAX, from: 0 });
         out.put_u64(as_of);
         out.put_u64(from);
+        out.put_u64(self.copied);
         out.put_i64(self.reserve_ms);
         out.put_u32(self.segments.len() as u32);
         self.segments.iter().for_each(|name| put_text(&mut out, &name.to_string()));
-        for ObjectPage { kind, last, range, crc } in &self.pages {
+        out.put_u32(self.links.len() as u32);
+        for IndexLink { number, name } in &self.links {
+            out.put_u32(*number);
+            put_text(&mut out, &name.to_string());
+        }
+        for ObjectPage { kind, last, location } in &self.pages {
             out.put_u8(*kind as u8);
-            out.put_u32((range.end - range.start) as u32);
-            out.put_u32(*crc);
+            location.put(&mut out);
             put_text(&mut out, &last.topic);
             out.put_u32(last.queue);
             out.put_u64(last.position);
@@ -120,33 +177,56 @@ impl ObjectHeader {
         out
     }
 
-    /// Returns `None` if the bytes are not the head of this object.
+    /// The format of an object, if `bytes` begin with its head.
+    pub(crate) fn format(name: ObjectName, bytes: &[u8]) -> Option<u8> {
+        let head = bytes.get(..name.head_len as usize)?;
+        head.first().copied().filter(|_| crc32fast::hash(head) == name.head_crc)
+    }
+
+    /// Returns `None` if the bytes do not begin with the head of this object.
     pub(crate) fn decode(name: ObjectName, bytes: &[u8]) -> Option<Self> {
         use PageKind::{Keys, Positions, Queues, Records};
-        let mut input = ByteReader(bytes);
-        if crc32fast::hash(bytes) != name.head_crc || input.array()? != [FORMAT_VERSION] {
-            return None;
-        }
+        Self::format(name, bytes).filter(|format| *format == FORMAT_VERSION)?;
+        let mut input = ByteReader(&bytes[1..name.head_len as usize]);
         let (writer, file_size) = (input.text()?.to_owned(), input.u64()?);
         let needs = RestoreRequirement { as_of: input.u64()?, from: input.u64()? };
         let needs = (needs.as_of != u64::MAX).then_some(needs);
-        let reserve_ms = i64::from_be_bytes(input.array()?);
-        let mut head = Self { writer, file_size, needs, reserve_ms, ..Self::default() };
+        let (copied, reserve_ms) = (input.u64()?, i64::from_be_bytes(input.array()?));
+        let mut head = Self { writer, file_size, needs, copied, reserve_ms, ..Self::default() };
         for _ in 0..input.u32()? {
             head.segments.push(ObjectName::parse(input.text()?)?);
         }
-        let mut end = 0;
+        for _ in 0..input.u32()? {
+            let (number, name) = (input.u32()?, ObjectName::parse(input.text()?)?);
+            head.links.push(IndexLink { number, name });
+        }
+        let (mut end, mut content_len) = (0, 0);
         while let Some([kind]) = input.array() {
             let kind = *[Records, Queues, Positions, Keys].get(usize::from(kind))?;
-            let range = end..end + u64::from(input.u32()?);
-            let (crc, topic, queue) = (input.u32()?, input.text()?.into(), input.u32()?);
+            let location = PageLocation::read(&mut input).filter(|it| u64::from(it.at) == end)?;
+            let (topic, queue) = (input.text()?.into(), input.u32()?);
             let (position, last_end, time) = (input.u64()?, input.u64()?, input.time()?);
             let last = PageKey { topic, queue, position, end: last_end, time };
-            end = range.end;
-            head.pages.push(ObjectPage { kind, last, range, crc });
+            (end, content_len) = (location.end(), content_len + u64::from(location.content_len));
+            head.pages.push(ObjectPage { kind, last, location });
         }
-        let is_whole = u64::from(name.head_len) + end == name.len && file_size > 0;
-        (is_whole && head.pages.is_sorted_by_key(|page| page.kind)).then_some(head)
+        let is_valid = u64::from(name.head_len) + end == name.len
+            && (1..=COVERED_BYTES_MAX).contains(&file_size)
+            && content_len <= OBJECT_LEN_MAX
+            && head.pages.is_sorted_by_key(|page| page.kind)
+            && (name.kind != ObjectKind::Index || head.is_head_of_index(name));
+        is_valid.then_some(head)
+    }
+
+    /// A search that follows such names always ends.
+    fn is_head_of_index(&self, name: ObjectName) -> bool {
+        let (links, segments) = (self.links.iter().map(|it| it.name), self.segments.iter());
+        let starts = segments.clone().map(|it| it.from).chain([name.to]);
+        starts.eq([name.from].into_iter().chain(segments.map(|it| it.to)))
+            && self.links.is_sorted_by(|a, b| a.number < b.number)
+            && links
+                .chain([name])
+                .is_sorted_by(|a, b| a.kind == ObjectKind::Index && a.to.offset <= b.from.offset)
     }
 }
 
@@ -154,24 +234,19 @@ impl ObjectHeader {
 pub(crate) struct VerifiedObject {
     pub name: ObjectName,
     pub head: ObjectHeader,
-    bytes: Bytes,
+    /// The content of each page.
+    contents: Vec<Bytes>,
 }
 
 impl VerifiedObject {
-    pub(crate) fn decode(name: ObjectName, bytes: Bytes) -> Option<Self> {
-        let head = ObjectHeader::decode(name, bytes.get(..name.head_len as usize)?)?;
-        let object = (bytes.len() as u64 == name.len).then_some(Self { name, head, bytes })?;
-        let is_intact = object.head.pages.iter().all(|page| page.has_content(object.content(page)));
-        is_intact.then_some(object)
+    pub(crate) fn decode(name: ObjectName, bytes: &Bytes) -> Option<Self> {
+        let head = ObjectHeader::decode(name, bytes).filter(|_| bytes.len() as u64 == name.len)?;
+        let contents = head.pages.iter().map(|page| page.location.content(name, 0, bytes));
+        Some(Self { name, contents: contents.collect::<Option<_>>()?, head })
     }
 
-    fn content(&self, page: &ObjectPage) -> &[u8] {
-        let Range { start, end } = page.range_in(self.name);
-        &self.bytes[start as usize..end as usize]
-    }
-
-    pub(crate) fn pages(&self, kind: PageKind) -> impl Iterator<Item = &[u8]> {
-        self.head.pages[self.head.pages_of(kind)].iter().map(|page| self.content(page))
+    pub(crate) fn pages(&self, kind: PageKind) -> impl Iterator<Item = (PageLocation, &[u8])> {
+        self.head.pages_of(kind).map(|nth| (self.head.pages[nth].location, &*self.contents[nth]))
     }
 }
 
@@ -189,11 +264,18 @@ pub(crate) struct PageWriter {
     pub last: PageKey,
     pages: Vec<ObjectPage>,
     content: Vec<Bytes>,
+    compressed_from: usize,
+    /// `None` if there was no memory for it.
+    compressor: Option<Compressor<'static>>,
+    compressed: Vec<u8>,
 }
 
 impl PageWriter {
-    pub(crate) fn new(room: BytesMut) -> Self {
-        Self { open: room, last: PageKey::default(), pages: Vec::new(), content: Vec::new() }
+    pub(crate) fn new(room: BytesMut, sizes: ObjectSizes) -> Self {
+        let (last, pages, content, compressed) = Default::default();
+        let (compressed_from, compressor) =
+            (sizes.compressed_from, Compressor::new(COMPRESSION_LEVEL).ok());
+        Self { open: room, last, pages, content, compressed_from, compressor, compressed }
     }
 
     /// The number of the open page.
@@ -203,35 +285,52 @@ impl PageWriter {
 
     /// Ends the open page, unless it is empty.
     pub(crate) fn close(&mut self, kind: PageKind) {
-        if !self.open.is_empty() {
-            let (bytes, last) = (self.open.split().freeze(), std::mem::take(&mut self.last));
-            self.push(kind, last, bytes);
+        let content_len = self.open.len();
+        if content_len == 0 {
+            return;
+        }
+        self.compress();
+        let (bytes, last) = (self.open.split().freeze(), std::mem::take(&mut self.last));
+        let (at, len, crc) = (self.len() as u32, bytes.len() as u32, crc32fast::hash(&bytes));
+        let location = PageLocation { at, len, content_len: content_len as u32, crc };
+        self.pages.push(ObjectPage { kind, last, location });
+        self.content.push(bytes);
+    }
+
+    /// Leaves a page that would hardly shrink as it is, because a reader then needs no copy of it.
+    fn compress(&mut self) {
+        let Self { open, compressor: Some(compressor), compressed, .. } = self else { return };
+        if open.len() < self.compressed_from {
+            return;
+        }
+        compressed.clear();
+        compressed.reserve(zstd::zstd_safe::compress_bound(open.len()));
+        if compressor.compress_to_buffer(open, compressed).is_ok_and(|it| it < open.len() / 8 * 7) {
+            open.clear();
+            open.put_slice(compressed);
         }
     }
 
-    fn push(&mut self, kind: PageKind, last: PageKey, bytes: Bytes) {
-        let start = self.pages.last().map_or(0, |page| page.range.end);
-        let range = start..start + bytes.len() as u64;
-        self.pages.push(ObjectPage { kind, last, range, crc: crc32fast::hash(&bytes) });
-        self.content.push(bytes);
+    /// The bytes of all closed pages.
+    fn len(&self) -> u64 {
+        self.pages.last().map_or(0, |page| page.location.end())
     }
 
     /// Sorts the slots, and adds them as pages of about `page_len` bytes.
     pub(crate) fn add_slots(&mut self, kind: PageKind, mut slots: Vec<KeySlot>, page_len: usize) {
         slots.sort_unstable_by_key(|it| read_slot(*it));
         slots.dedup();
-        let mut rest = Bytes::from(slots.into_flattened());
-        while !rest.is_empty() {
-            let page = rest.split_to(rest.len().min(page_len.next_multiple_of(SLOT_LEN)));
-            let key = page.last_chunk().map_or(0, |last| read_slot(*last).0);
-            self.push(kind, PageKey { position: key.into(), ..PageKey::default() }, page);
+        for page in slots.chunks(page_len.div_ceil(SLOT_LEN)) {
+            self.open.put_slice(page.as_flattened());
+            self.last.position = page.last().map_or(0, |last| read_slot(*last).0.into());
+            self.close(kind);
         }
     }
 
     /// Adds the pages to `head`, and the lengths and the checksum to `name`.
     pub(crate) fn finish(self, name: ObjectName, head: ObjectHeader) -> EncodedObject {
         assert!(self.open.is_empty(), "the last page is not closed");
-        let pages_len = self.pages.last().map_or(0, |page| page.range.end);
+        let pages_len = self.len();
         let head = ObjectHeader { pages: self.pages, ..head }.encode();
         let (head_len, head_crc) = (head.len() as u32, crc32fast::hash(&head));
         let name = ObjectName { len: u64::from(head_len) + pages_len, head_len, head_crc, ..name };
@@ -303,12 +402,12 @@ impl<'a> ByteReader<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::name::{LogPosition, ObjectKind};
+    use crate::name::LogPosition;
 
     #[test]
     fn every_flipped_bit_and_every_cut_is_noticed() {
-        let mut pages = PageWriter::new(BytesMut::new());
-        pages.open.put_slice(b"some records");
+        let mut pages = PageWriter::new(BytesMut::new(), ObjectSizes::default());
+        pages.open.put_slice(&b"some records".repeat(100));
         pages.close(PageKind::Records);
         pages.add_slots(PageKind::Keys, (0..9).map(|key| slot(key, 1)).collect(), 12);
         let name = ObjectName::new(
@@ -320,13 +419,14 @@ mod tests {
         let EncodedObject { name, content } =
             pages.finish(name, ObjectHeader { file_size: 9, ..ObjectHeader::default() });
         let right = content.concat();
-        let object = VerifiedObject::decode(name, right.clone().into()).expect("intact");
-        assert_eq!(object.pages(PageKind::Keys).flat_map(|page| slots(page, 4)).count(), 5);
+        assert!(right.len() < 1000, "the records are not compressed");
+        let object = VerifiedObject::decode(name, &right.clone().into()).expect("intact");
+        assert_eq!(object.pages(PageKind::Keys).flat_map(|(_, page)| slots(page, 4)).count(), 5);
         for bit in 0..right.len() * 8 {
             let mut bytes = right.clone();
             bytes[bit / 8] ^= 1 << (bit % 8);
-            assert!(VerifiedObject::decode(name, bytes.into()).is_none(), "bit {bit}");
-            assert!(VerifiedObject::decode(name, right[..bit / 8].to_vec().into()).is_none());
+            assert!(VerifiedObject::decode(name, &bytes.into()).is_none(), "bit {bit}");
+            assert!(VerifiedObject::decode(name, &right[..bit / 8].to_vec().into()).is_none());
         }
     }
 }

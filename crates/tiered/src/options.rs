@@ -2,6 +2,8 @@
 
 use skua_protocol::record::Record;
 
+use crate::error::TieredError;
+
 /// Returns the topics in a record of table changes.
 pub type TopicChanges = fn(&Record<'_>) -> Vec<(String, TopicChange)>;
 
@@ -30,6 +32,23 @@ pub struct TieredOptions {
     pub topic_changes: TopicChanges,
 }
 
+/// How a tool uses the object store.
+#[derive(Clone, Copy, Debug)]
+pub struct ToolOptions {
+    /// A call that fails is repeated for this many milliseconds.
+    pub retry_ms: i64,
+    /// Gets the error before each repetition.
+    pub on_retry: fn(&TieredError),
+    /// The most objects that are downloaded at a time.
+    pub parallel: usize,
+}
+
+impl Default for ToolOptions {
+    fn default() -> Self {
+        Self { retry_ms: 600_000, on_retry: |_| {}, parallel: 4 }
+    }
+}
+
 /// Sizes in bytes, and counts. Readers need not know the values of the writer.
 #[derive(Clone, Copy, Debug)]
 pub struct ObjectSizes {
@@ -37,6 +56,8 @@ pub struct ObjectSizes {
     pub segment: u64,
     /// A page of records, which is the unit of a read.
     pub page: usize,
+    /// Shorter pages are not compressed.
+    pub compressed_from: usize,
     /// The pages in memory.
     pub cache: usize,
     /// This many tails are replaced by a segment, even if it is short.
@@ -54,7 +75,14 @@ impl ObjectSizes {
 
 impl Default for ObjectSizes {
     fn default() -> Self {
-        Self { segment: 16 << 20, page: 256 << 10, cache: 32 << 20, tails: 64, segments: 256 }
+        Self {
+            segment: 16 << 20,
+            page: 256 << 10,
+            compressed_from: 256,
+            cache: 32 << 20,
+            tails: 64,
+            segments: 256,
+        }
     }
 }
 

@@ -10,10 +10,10 @@ use skua_coverage::PastBug;
 use skua_protocol::PhysicalOffset;
 use skua_store::{Disk, Store};
 
-use crate::backup::intact;
 use crate::bucket::blocking;
-use crate::error::{Result, TieredError};
+use crate::error::{Result, TieredError, intact};
 use crate::name::ObjectKind;
+use crate::object::FORMAT_VERSION;
 use crate::objects::ObjectClient;
 use crate::options::TieredOptions;
 use crate::segment::{LogChunk, in_log_order};
@@ -47,7 +47,7 @@ impl FolderOwnership {
         (disk, root): (&Arc<dyn Disk>, &Path),
     ) -> Result<Self> {
         let (path, folder) = (root.join(OWNERSHIP_FILE), options.folder.clone());
-        let location = format!("{}\n{folder}\n", options.url);
+        let location = format!("{}\n{folder}\nformat {FORMAT_VERSION}\n", options.url);
         // Only a crash can empty a log. Otherwise somebody has removed it, and has left this file.
         if is_empty(&store) && !store.recovered().was_killed && disk.exists(&path) {
             disk.remove(&path)?;
@@ -65,7 +65,7 @@ impl FolderOwnership {
         is_empty(&self.store)
     }
 
-    /// Returns false if the folder has only other logs.
+    /// Returns false if the folder has only other logs. Fails if its objects have another format.
     pub(crate) async fn prove(&self) -> Result<bool> {
         if self.is_proven() {
             return Ok(true);
@@ -107,13 +107,17 @@ impl FolderOwnership {
     }
 
     async fn is_used(&self) -> Result<bool> {
-        // The segments last, because only a folder without an index has few.
-        for kind in [ObjectKind::Start, ObjectKind::Index, ObjectKind::Segment] {
-            if !self.objects.list(kind, 0..u64::MAX).await?.is_empty() {
-                return Ok(true);
+        for kind in [ObjectKind::Index, ObjectKind::Segment] {
+            let mut listing = self.objects.listing(kind, 0..u64::MAX);
+            while let Some(page) = listing.next_page().await? {
+                if let Some(&first) = page.keys().next() {
+                    // The head has the format.
+                    intact(self.objects.head(first).await)?;
+                    return Ok(true);
+                }
             }
         }
-        Ok(false)
+        Ok(!self.objects.list(ObjectKind::Start, 0..u64::MAX).await?.is_empty())
     }
 
     async fn has_own_record(&self) -> Result<bool> {

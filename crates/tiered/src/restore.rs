@@ -1,54 +1,39 @@
 //! Makes a store from the objects. It gets only the part of the log that the broker's state needs. The
 //! broker reads older messages in the object store.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::path::PathBuf;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use bytes::Bytes;
-use futures_util::{StreamExt, stream};
-use skua_coverage::PastBug;
+use bytes::BytesMut;
+use futures_util::{FutureExt, StreamExt, stream};
 use skua_protocol::names::METADATA_TOPIC;
 use skua_protocol::record::Record;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
+use skua_store::disk::DiskLock;
 use skua_store::{Disk, FileSize, IMPORT_MARKER_FILE, Store, StoreOptions, note_possible_loss};
 
-use crate::backup::{Backup, BackupGeneration, CONCURRENT_FETCHES_MAX, intact};
+use crate::backup::Backup;
 use crate::bucket::blocking;
 use crate::error::{Result, TieredError};
 use crate::index::rows;
 use crate::name::{ObjectKind, ObjectName};
-use crate::object::{PageKind, VerifiedObject};
+use crate::object::VerifiedObject;
 use crate::options::{TopicChange, TopicChanges};
-use crate::segment::{entries, in_log_order};
+use crate::restore_plan::{RestorePlan, refuse};
+use crate::segment::in_log_order;
 use crate::tiered_store::MarkerFile;
 
 /// Bytes that are given to the store at a time.
 const WRITE_CHUNK_BYTES: usize = 1 << 20;
-/// The most heads that a plan reads to learn what the broker needed. Without an answer, the restore
-/// fetches the whole generation.
-const HEADER_READS_MAX: usize = 128;
+/// A restore first saves its objects in this folder of the new store, so that a second run can use them.
+const DOWNLOAD_FOLDER: &str = "restore";
 
-/// The part of a generation that a restore fetches.
-#[derive(Clone, Debug)]
-pub struct RestorePlan {
-    /// The position in [`Backup::generations`].
-    pub generation: usize,
-    /// The new store has the log between these offsets.
-    pub from: PhysicalOffset,
-    pub to: PhysicalOffset,
-    /// The store time of its last record.
-    pub last_stored: Millis,
-    /// No object shows that the restored log has all records up to the wanted moment.
-    pub may_lack_end: bool,
-    /// The messages up to this store time have expired.
-    pub expired_until: Option<Millis>,
-    /// Why the restored broker surely lacks messages of its moment.
-    pub losses: Vec<TieredError>,
-    file_size: u64,
-    segments: Vec<ObjectName>,
-    /// The pages with the rows of the last intact index before `to`, if there is one.
-    rows: Option<Vec<Bytes>>,
+/// The steps of a restore, in their order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RestoreStep {
+    Download,
+    Write,
 }
 
 /// The store that a restore makes.
@@ -58,377 +43,216 @@ pub struct RestoreTarget {
     pub topic_changes: TopicChanges,
 }
 
-/// The end of a generation at some time.
-#[derive(Clone, Copy)]
-struct RestorePoint {
-    offset: u64,
-    last_stored: Millis,
-}
-
-fn refuse<T>(text: String) -> Result<T> {
-    Err(TieredError::Other(text))
-}
-
 impl Backup {
-    /// Plans to restore all records up to `time`, or all. Without a `generation`, takes the one that was
-    /// in use at that time, and fails if two were.
-    pub async fn plan(
+    /// Writes a store into an empty folder, or into that of a restore which has failed. No broker starts on
+    /// such a folder. `progress` gets the bytes of the log that a step has done, and those of the plan. A plan
+    /// that skips damage changes when the restore meets some.
+    pub async fn restore(
         &self,
-        generation: Option<usize>,
-        time: Option<Millis>,
-    ) -> Result<RestorePlan> {
-        let mut cuts = BTreeMap::new();
-        for (nth, candidate) in self.generations().iter().enumerate() {
-            if generation.is_none_or(|wanted| wanted == nth) {
-                cuts.extend(self.cut(candidate, time).await?.map(|cut| (nth, cut)));
-            }
-        }
-        let Some((&nth, &cut)) = cuts.iter().max_by_key(|(_, cut)| cut.last_stored) else {
-            return refuse(
-                "the object store has no record of this broker up to that moment".into(),
-            );
-        };
-        let chosen = &self.generations()[nth];
-        let mut others = Vec::new();
-        for (&other_nth, other_cut) in cuts.iter().filter(|(other, _)| **other != nth) {
-            let other = &self.generations()[other_nth];
-            others.push((other_nth, other, other_cut, self.fork(chosen, other).await?));
-        }
-        // The time of the first record that no other generation has.
-        let began = others.iter().filter_map(|(.., fork)| fork.map(|(_, time)| time)).max();
-        for (other_nth, other, other_cut, fork) in others {
-            let is_replaced = match fork {
-                Some((offset, _)) if other_cut.offset <= offset => true,
-                // The second condition is for a broker whose clock was wrong.
-                Some(_) => {
-                    Some(other_cut.last_stored) <= began
-                        && (time.is_some() || other.modified <= chosen.modified)
-                }
-                // Otherwise these are two logs, for example of two clusters.
-                None => other.is_orphaned() && other_cut.last_stored <= chosen.log[0].time,
-            };
-            if !is_replaced {
-                return refuse(format!(
-                    "generation {} is the newest, but is not known to replace generation {}. `skua backup \
-                     list` shows them; choose one with --generation",
-                    nth + 1,
-                    other_nth + 1
-                ));
-            }
-        }
-        let mut plan = self.plan_cut(nth, cut).await?;
-        plan.may_lack_end = cut.offset == chosen.to().0;
-        plan.expired_until = chosen.start.map(|(start, _)| start.time);
-        plan.losses = self.losses(chosen, cut, time).await?;
-        Ok(plan)
-    }
-
-    /// The oldest moment of a generation that can be restored. The inner error says why not even its
-    /// newest moment can.
-    pub async fn oldest_moment(&self, nth: usize) -> Result<Result<Millis>> {
-        let generation = &self.generations()[nth];
-        let newest =
-            RestorePoint { offset: generation.to().0, last_stored: generation.last_stored() };
-        if let Some(error) = self.refusal(nth, newest).await? {
-            return Ok(refuse(format!("generation {} cannot be restored: {error}", nth + 1)));
-        }
-        let log: Vec<_> = generation.log.iter().copied().filter(|it| it.has_records()).collect();
-        let end_of =
-            |name: &ObjectName| RestorePoint { offset: name.to.offset, last_stored: name.time };
-        let first = self.first_restorable(nth, &Vec::from_iter(log.iter().map(end_of))).await?;
-        let Some(&name) = log.get(first) else { return Ok(Ok(newest.last_stored)) };
-        let mut cuts = Vec::new();
-        if let Some(segment) = intact(self.objects.whole(name).await)? {
-            cuts.extend(in_log_order(&segment).into_iter().filter(|it| it.time.0 > 0).map(|it| {
-                RestorePoint { offset: it.position + it.bytes.len() as u64, last_stored: it.time }
-            }));
-        }
-        let first = self.first_restorable(nth, &cuts).await?;
-        Ok(Ok(cuts.get(first).map_or(name.time, |cut| cut.last_stored)))
-    }
-
-    /// Bisects ascending cuts. Returns their number if none can be restored.
-    async fn first_restorable(&self, nth: usize, cuts: &[RestorePoint]) -> Result<usize> {
-        let (mut low, mut high) = (0, cuts.len());
-        while low < high {
-            let middle = low + (high - low) / 2;
-            match self.refusal(nth, cuts[middle]).await? {
-                Some(_) => low = middle + 1,
-                None => high = middle,
-            }
-        }
-        Ok(low)
-    }
-
-    /// Why a cut cannot be restored. A failure of the object store is an error instead.
-    async fn refusal(&self, nth: usize, cut: RestorePoint) -> Result<Option<TieredError>> {
-        match self.plan_cut(nth, cut).await {
-            Err(error @ (TieredError::Failed(_) | TieredError::Refused(_))) => Err(error),
-            plan => Ok(plan.err()),
-        }
-    }
-
-    /// The messages that a broker had at `cut`, and that a restored one cannot read.
-    async fn losses(
-        &self,
-        generation: &BackupGeneration,
-        cut: RestorePoint,
-        time: Option<Millis>,
-    ) -> Result<Vec<TieredError>> {
-        let path = |name: &ObjectName| self.objects.path(*name);
-        let (gaps, missing) = (generation.gaps().into_iter(), generation.missing.iter());
-        let mut losses: Vec<_> = gaps.filter(|it| *it < cut.offset).map(TieredError::Gap).collect();
-        losses.extend(generation.is_orphaned().then(|| TieredError::Gap(generation.from().0)));
-        let missing = missing.filter(|it| it.from.offset < cut.offset);
-        losses.extend(missing.map(|it| TieredError::Missing(path(it))));
-        // An object of the wrong length ends the chain.
-        let is_next = |it: &&ObjectName| {
-            cut.offset == generation.to().0
-                && (it.from.offset..it.to.offset).contains(&cut.offset)
-                && time.is_none_or(|time| time > cut.last_stored)
-        };
-        losses.extend(self.cut.iter().filter(is_next).map(|it| TieredError::Damaged(path(it))));
-        // Objects have expired since that moment, although its topics would still keep them.
-        if let Some((start, expired_at)) = generation.start
-            && time.is_some_and(|time| time < expired_at)
-            && let Some(&index) = generation.indexes.iter().rfind(|it| it.to.offset <= cut.offset)
-            && let Some(head) = intact(self.objects.head(index).await)?
-            && expired_at.since(start.time) < head.reserve_ms
-        {
-            losses.push(TieredError::Other(format!(
-                "a topic had a reserve.time of {} hours at that moment, but the messages before \
-                 physical offset {} have expired since",
-                head.reserve_ms / 3_600_000,
-                start.to.offset
-            )));
-        }
-        Ok(losses)
-    }
-
-    /// The physical offset and the store time of the first record of `one` that `other` lacks. `None` if
-    /// they share nothing, or if that cannot be found out.
-    async fn fork(
-        &self,
-        one: &BackupGeneration,
-        other: &BackupGeneration,
-    ) -> Result<Option<(u64, Millis)>> {
-        let is_shared =
-            |it: &&ObjectName| other.log.binary_search_by_key(&it.to, |it| it.to).is_ok();
-        let from = one.log.iter().rfind(is_shared).map_or(one.first(), |shared| shared.to);
-        let mut sides = [one, other]
-            .map(|it| (it.log.iter().skip_while(move |name| name.from != from), VecDeque::new()));
+        plan: &mut RestorePlan,
+        target: RestoreTarget,
+        mut progress: impl FnMut(RestoreStep, u64, u64),
+    ) -> Result<()> {
+        let (host, file_size) = (&*self.objects.host, plan.file_size);
+        let folder =
+            Arc::new(blocking(host, move || RestoreFolder::open(target, file_size)).await?);
         loop {
-            for (names, records) in &mut sides {
-                while records.is_empty()
-                    && let Some(&name) = names.next()
-                {
-                    let Some(segment) = intact(self.objects.whole(name).await)? else {
-                        return Ok(None);
-                    };
-                    let all = in_log_order(&segment).into_iter().filter(|it| it.time.0 > 0);
-                    records.extend(all.map(|it| (it.position, it.time, crc32fast::hash(it.bytes))));
-                }
+            let (own, own_plan) = (folder.clone(), plan.clone());
+            let wanted = blocking(host, move || own.reset(&own_plan)).await?;
+            let mut lost = self.download(plan, wanted, &folder, &mut progress).await?;
+            if lost.is_none() {
+                lost = self.write_store(plan, &folder, &mut progress).await?;
             }
-            let [own, others] = sides.each_mut().map(|(_, records)| records.pop_front());
-            let Some((offset, time, _)) = own else { return Ok(None) };
-            if own != others {
-                let offset = others.map_or(offset, |others| others.0.min(offset));
-                return Ok((offset > one.first().offset).then_some((offset, time)));
+            match lost {
+                None => return Ok(()),
+                Some(lost) if plan.skips_damage => self.skip(plan, lost).await?,
+                Some((_, error)) => return Err(error),
             }
         }
     }
 
-    /// Returns `None` if the generation has no record up to `time`.
-    async fn cut(
+    /// Saves objects in the folder. Stops at the first one that is missing.
+    async fn download(
         &self,
-        generation: &BackupGeneration,
-        time: Option<Millis>,
-    ) -> Result<Option<RestorePoint>> {
-        let whole =
-            RestorePoint { offset: generation.to().0, last_stored: generation.last_stored() };
-        let (Some(time), log) = (time, &generation.log) else { return Ok(Some(whole)) };
-        let last = log.iter().rposition(|it| it.has_records() && it.time <= time);
-        let mut last_stored = last.map(|last| log[last].time);
-        let Some(&next) = log[last.map_or(0, |last| last + 1)..].iter().find(|it| it.has_records())
-        else {
-            return Ok(Some(whole));
+        plan: &RestorePlan,
+        mut wanted: Vec<ObjectName>,
+        folder: &Arc<RestoreFolder>,
+        progress: &mut impl FnMut(RestoreStep, u64, u64),
+    ) -> Result<Option<(ObjectName, TieredError)>> {
+        let covered = |it: &ObjectName| it.to.offset.min(plan.to.0) - it.from.offset;
+        let (all, mut left) = (plan.to.0 - plan.from.0, wanted.iter().map(covered).sum::<u64>());
+        // The tails first, because a running master soon replaces them.
+        wanted.sort_by_key(|it| it.kind != ObjectKind::Tail);
+        let save = |name| async move {
+            let (bytes, folder) =
+                (self.objects.download(name, BytesMut::new()).await?, folder.clone());
+            let write =
+                move || Ok(folder.target.disk.write_whole(&folder.path_of(name), &bytes)?);
+            blocking(&*self.objects.host, write).await
         };
-        let segment = self.objects.whole(next).await?;
-        let mut offset = next.to.offset;
-        for entry in in_log_order(&segment) {
-            if entry.time > time {
-                offset = entry.position;
-                break;
+        let saves = stream::iter(wanted).map(|name| save(name).map(move |saved| (name, saved)));
+        let mut saves = saves.buffered(self.parallel);
+        while let Some((name, saved)) = saves.next().await {
+            match saved {
+                Err(error) if error.is_of_object() => return Ok(Some((name, error))),
+                saved => saved?,
             }
-            last_stored = Some(entry.time).filter(|it| it.0 > 0).or(last_stored);
-        }
-        Ok(last_stored.map(|last_stored| RestorePoint { offset, last_stored }))
-    }
-
-    async fn plan_cut(&self, nth: usize, cut: RestorePoint) -> Result<RestorePlan> {
-        let generation = &self.generations()[nth];
-        let (first, log) = (generation.first(), &generation.log);
-        let log = &log[..log.partition_point(|it| it.from.offset < cut.offset)];
-        let (mut needed, mut file_size) = (None, None);
-        for &name in log.iter().rev().take(HEADER_READS_MAX) {
-            let head = match self.objects.head(name).await {
-                // A running master has replaced it since the listing.
-                Err(TieredError::Missing(_)) if name.kind == ObjectKind::Tail => continue,
-                head => head?,
-            };
-            file_size = Some(head.file_size);
-            if let Some(needs) = head.needs.filter(|needs| needs.as_of <= cut.offset) {
-                // The first master of the chain had deleted the files before its root.
-                needed = Some(needs.from.max(if first.is_root() { first.offset } else { 0 }));
-                break;
-            }
-        }
-        let Some(file_size) = file_size else {
-            return refuse("a running master has replaced the objects. Try again".into());
-        };
-        let oldest_file = first.offset.next_multiple_of(file_size);
-        // A master lets nothing expire that its newest moment needs, so an idle one knew better than its last head.
-        if generation.start.is_some() && cut.offset == generation.to().0 {
-            needed.take_if(|needed| *needed < oldest_file);
-        }
-        // No head says which messages still waited, so the restore takes all. The tables must be there.
-        if needed.is_none()
-            && (oldest_file == 0
-                || !PastBug::SegmentsLackRestoreStart.is_planted()
-                    && self.find_snapshot(log, cut.offset).await? >= Some(oldest_file))
-        {
-            skua_coverage::mark!("a restore takes all objects, because no head has its start");
-            needed = Some(oldest_file);
-        }
-        let (mut latest, mut rows) = (first.is_root().then_some(first.offset), None);
-        for index in generation.indexes.iter().rev().filter(|it| it.to.offset <= cut.offset) {
-            rows = intact(self.objects.rows(*index).await)?;
-            if rows.is_some() {
-                // The new broker finds its objects by the end of this index, so its log must have that end.
-                latest = Some(index.to.offset - 1);
-                break;
-            }
-        }
-        let from =
-            needed.zip(latest).map(|(needed, latest)| needed.min(latest) / file_size * file_size);
-        let Some(from) = from.filter(|from| *from >= first.offset) else {
-            if generation.has_gap {
-                return Err(TieredError::Gap(first.offset));
-            }
-            return refuse(format!(
-                "at that moment, the broker needed records from before physical offset {}, which the \
-                 object store does not have. `skua backup list` shows the moments that can be restored",
-                first.offset
-            ));
-        };
-        let is_needed = |it: &&ObjectName| (from..cut.offset).contains(&it.from.offset);
-        if let Some(missing) = generation.missing.iter().find(is_needed) {
-            return Err(TieredError::Missing(self.objects.path(*missing)));
-        }
-        Ok(RestorePlan {
-            generation: nth,
-            from: PhysicalOffset(from),
-            to: PhysicalOffset(cut.offset),
-            last_stored: cut.last_stored,
-            may_lack_end: false,
-            expired_until: None,
-            losses: Vec::new(),
-            file_size,
-            segments: log.iter().copied().filter(|it| it.from.offset >= from).collect(),
-            rows,
-        })
-    }
-
-    /// The physical offset of the newest snapshot of the tables before `end`.
-    async fn find_snapshot(&self, log: &[ObjectName], end: u64) -> Result<Option<u64>> {
-        for &name in log.iter().rev() {
-            let head = self.objects.head(name).await?;
-            let from = head.pages_from(PageKind::Records, |it| it.topic.as_str() < METADATA_TOPIC);
-            let pages = &head.pages[from];
-            let count = pages.iter().take_while(|it| it.last.topic == METADATA_TOPIC).count() + 1;
-            let pages = self.objects.pages(name, &pages[..count.min(pages.len())]).await?;
-            let all = pages.iter().flat_map(|page| entries(name, page));
-            let own: Vec<_> =
-                all.filter(|it| it.topic == METADATA_TOPIC && it.position < end).collect();
-            let mut records = own.iter().rev().filter_map(|it| Record::parse(it.bytes).ok());
-            if let Some(position) = records.find_map(|record| (self.snapshot_position)(&record)) {
-                return Ok(Some(position));
-            }
+            left -= covered(&name);
+            progress(RestoreStep::Download, all - left, all);
         }
         Ok(None)
     }
 
-    /// Writes a store into an empty folder. `progress` gets the bytes of the log that are written, and
-    /// the bytes of the plan. After a failure, no broker starts on that folder.
-    pub async fn restore(
+    /// Makes the store from the saved objects. Stops at the first one that is damaged.
+    async fn write_store(
         &self,
         plan: &RestorePlan,
-        target: RestoreTarget,
-        mut progress: impl FnMut(u64, u64),
-    ) -> Result<()> {
-        let (host, objects, own_plan) = (&*self.objects.host, &self.objects, plan.clone());
-        // The tails first, because a running master soon replaces them.
-        let (tails, segments): (Vec<_>, Vec<_>) =
-            plan.segments.iter().copied().partition(|it| it.kind == ObjectKind::Tail);
-        let mut fetched_tails = BTreeMap::new();
-        for tail in tails {
-            fetched_tails.insert(tail, objects.whole(tail).await?);
-        }
+        folder: &Arc<RestoreFolder>,
+        progress: &mut impl FnMut(RestoreStep, u64, u64),
+    ) -> Result<Option<(ObjectName, TieredError)>> {
+        let (host, own, from) = (&*self.objects.host, folder.clone(), plan.from);
         let now = host.now();
-        let mut writer =
-            blocking(host, move || RestoreWriter::create(target, &own_plan, now)).await?;
-        let mut fetched =
-            stream::iter(segments).map(|it| objects.whole(it)).buffered(CONCURRENT_FETCHES_MAX);
-        for name in &plan.segments {
-            let segment = match fetched_tails.remove(name) {
-                Some(tail) => tail,
-                None => fetched.next().await.expect("each other object is a segment")?,
+        let mut writer = blocking(host, move || RestoreWriter::create(own, from, now)).await?;
+        for &name in &plan.segments {
+            let own = folder.clone();
+            let saved =
+                blocking(host, move || Ok(own.target.disk.read_whole(&own.path_of(name))?));
+            let mut segment =
+                self.objects.verify(name, saved.await?.unwrap_or_default().into()).await;
+            if segment.is_err() {
+                // A crash may have damaged the file, or an operator may have put the object back since.
+                segment = self.objects.whole(name).await;
+            }
+            let (segment, to) = match segment {
+                Err(error) if error.is_of_object() => return Ok(Some((name, error))),
+                segment => (segment?, plan.to.0),
             };
-            let to = plan.to.0;
             writer = blocking(host, move || writer.append(&segment, to).map(|()| writer)).await?;
-            progress(name.to.offset.min(to) - plan.from.0, to - plan.from.0);
+            progress(RestoreStep::Write, name.to.offset.min(to) - from.0, to - from.0);
         }
         let plan = plan.clone();
-        blocking(host, move || writer.finish(&plan)).await
+        blocking(host, move || writer.finish(&plan).map(|()| None)).await
     }
+}
+
+/// The folders of a store that is being restored.
+struct RestoreFolder {
+    target: RestoreTarget,
+    _lock: Box<dyn DiskLock>,
+}
+
+impl RestoreFolder {
+    /// Fails unless the folders are empty, or have only what a restore has put there.
+    fn open(mut target: RestoreTarget, file_size: u64) -> Result<Self> {
+        let RestoreTarget { options, disk, .. } = &mut target;
+        if matches!(options.commit_log_file_size, FileSize::Exactly(size) if size != file_size) {
+            return refuse(format!("the backup needs mappedFileSizeCommitLog={file_size}"));
+        }
+        options.commit_log_file_size = FileSize::Exactly(file_size);
+        // The first start makes the files of the timer, from the log and the progress in its tables.
+        (options.is_copy, options.continues_import, options.timer) = (true, true, None);
+        let (root, marker) = (&options.root, options.root.join(IMPORT_MARKER_FILE));
+        let note = format!("skua backup restore\n{:?}\n", Vec::from_iter(log_folders(options)));
+        if disk.read_text(&marker)?.is_none_or(|found| found != note) {
+            let contents = contents(&**disk, options)?;
+            // A crash may have left the temporary file of the marker.
+            let is_temporary =
+                |path: &Path| path != marker && path.file_stem() == marker.file_name();
+            if let Some((path, _)) = contents.iter().find(|(path, _)| !is_temporary(path)) {
+                let folder = path.parent().unwrap_or(root).display();
+                return refuse(format!("{folder} is not empty. Move its content away first"));
+            }
+            disk.create_dir(root)?;
+            disk.replace(&marker, note.as_bytes())?;
+        }
+        disk.create_dir(&root.join(DOWNLOAD_FOLDER))?;
+        let Some(lock) = disk.lock(&root.join(DOWNLOAD_FOLDER).join("lock"))? else {
+            return refuse(format!("another restore into {} is running", root.display()));
+        };
+        Ok(Self { target, _lock: lock })
+    }
+
+    fn downloads(&self) -> PathBuf {
+        self.target.options.root.join(DOWNLOAD_FOLDER)
+    }
+
+    fn path_of(&self, name: ObjectName) -> PathBuf {
+        self.downloads().join(name.to_string())
+    }
+
+    /// Removes all that an earlier attempt has written, except the objects that this plan needs. Returns
+    /// the other objects of the plan, if there is space for them and for the log.
+    fn reset(&self, plan: &RestorePlan) -> Result<Vec<ObjectName>> {
+        let RestoreTarget { options, disk, .. } = &self.target;
+        for (path, is_dir) in contents(&**disk, options)? {
+            if path != self.downloads() && path != options.root.join(IMPORT_MARKER_FILE) {
+                if is_dir { disk.remove_dir(&path) } else { disk.remove(&path) }?;
+            }
+        }
+        let (mut wanted, mut saved_bytes) = (BTreeSet::from_iter(plan.segments.iter().copied()), 0);
+        for file in disk.list(&self.downloads())? {
+            match ObjectName::parse(&file.name) {
+                Some(name) if name.len == file.len && wanted.remove(&name) => {
+                    saved_bytes += name.len
+                }
+                Some(name) => disk.remove(&self.path_of(name))?,
+                None => {}
+            }
+        }
+        let mut available = 0;
+        for folder in log_folders(options) {
+            disk.create_dir(folder)?;
+            available += disk.space(folder)?.available;
+        }
+        // Each object is deleted when its records are in the log.
+        let freed = if options.commit_log.starts_with(&options.root) { saved_bytes } else { 0 };
+        let log_bytes = plan.to.0.next_multiple_of(plan.file_size) - plan.from.0;
+        let for_log = (&options.commit_log, log_bytes.saturating_sub(freed), available);
+        let download_bytes = wanted.iter().map(|it| it.len).sum();
+        let for_downloads = (&options.root, download_bytes, disk.space(&options.root)?.available);
+        for (folder, needed, available) in [for_log, for_downloads] {
+            if needed > available {
+                return refuse(format!(
+                    "the restore needs {needed} bytes in {}, but only {available} are free. Add space, and \
+                     run it again",
+                    folder.display()
+                ));
+            }
+        }
+        Ok(Vec::from_iter(wanted))
+    }
+}
+
+fn log_folders(options: &StoreOptions) -> impl Iterator<Item = &PathBuf> {
+    [&options.commit_log].into_iter().chain(&options.commit_log_more)
+}
+
+/// The files and folders in the folders of a store, each with whether it is a folder.
+fn contents(disk: &dyn Disk, options: &StoreOptions) -> Result<Vec<(PathBuf, bool)>> {
+    let mut all = Vec::new();
+    for folder in [&options.root].into_iter().chain(log_folders(options)) {
+        let entries = disk.list(folder)?.into_iter().filter(|entry| entry.name != "lost+found");
+        all.extend(entries.map(|entry| (folder.join(entry.name), entry.is_dir)));
+    }
+    all.retain(|(path, _)| log_folders(options).all(|folder| !folder.starts_with(path)));
+    Ok(all)
 }
 
 /// A store that is being restored.
 struct RestoreWriter {
     store: Store,
-    disk: Arc<dyn Disk>,
-    root: PathBuf,
-    topic_changes: TopicChanges,
+    folder: Arc<RestoreFolder>,
     /// The last deletion of each topic in the restored part of the log.
     deletions: BTreeMap<String, u64>,
     batch_topics: BTreeSet<String>,
 }
 
 impl RestoreWriter {
-    fn create(target: RestoreTarget, plan: &RestorePlan, now: Millis) -> Result<Self> {
-        let RestoreTarget { mut options, disk, topic_changes } = target;
-        let root = options.root.clone();
-        for folder in [&root, &options.commit_log].into_iter().chain(&options.commit_log_more) {
-            let is_in_use =
-                |name: &str| name != "lost+found" && folder.join(name) != options.commit_log;
-            if disk.list(folder)?.iter().any(|entry| is_in_use(&entry.name)) {
-                let folder = folder.display();
-                return refuse(format!("{folder} is not empty. Move its content away first"));
-            }
-        }
-        if matches!(options.commit_log_file_size, FileSize::Exactly(size) if size != plan.file_size)
-        {
-            return refuse(format!("the backup needs mappedFileSizeCommitLog={}", plan.file_size));
-        }
-        disk.create_dir(&root)?;
-        disk.replace(&root.join(IMPORT_MARKER_FILE), b"skua backup restore\n")?;
-        options.commit_log_file_size = FileSize::Exactly(plan.file_size);
-        // The first start makes the files of the timer, from the log and the progress in its tables.
-        (options.is_copy, options.continues_import, options.timer) = (true, true, None);
-        let store = Store::open(options, disk.clone(), now)?;
-        store.begin_at(plan.from)?;
+    fn create(folder: Arc<RestoreFolder>, from: PhysicalOffset, now: Millis) -> Result<Self> {
+        let store = Store::open(folder.target.options.clone(), folder.target.disk.clone(), now)?;
+        store.begin_at(from)?;
         let (deletions, batch_topics) = Default::default();
-        Ok(Self { store, disk, root, topic_changes, deletions, batch_topics })
+        Ok(Self { store, folder, deletions, batch_topics })
     }
 
     /// Appends the records of a segment that are before the physical offset `to`.
@@ -444,7 +268,7 @@ impl RestoreWriter {
             if entry.topic == METADATA_TOPIC
                 && let Ok(record) = Record::parse(entry.bytes)
             {
-                for (topic, change) in (self.topic_changes)(&record) {
+                for (topic, change) in (self.folder.target.topic_changes)(&record) {
                     self.batch_topics.remove(&topic);
                     if change == TopicChange::Deleted {
                         self.deletions.insert(topic, entry.position);
@@ -457,11 +281,13 @@ impl RestoreWriter {
         // Zeros follow a filler.
         piece.resize((segment.name.to.offset.min(to) - at) as usize, 0);
         self.store.append_copy(PhysicalOffset(at), &piece)?;
-        Ok(self.store.flush_now()?)
+        self.store.flush_now()?;
+        Ok(self.folder.target.disk.remove(&self.folder.path_of(segment.name))?)
     }
 
     fn finish(self, plan: &RestorePlan) -> Result<()> {
-        let Self { store, disk, root, deletions, batch_topics, .. } = self;
+        let Self { store, folder, deletions, batch_topics } = self;
+        let (disk, root) = (&folder.target.disk, &folder.target.options.root);
         // Dispatch comes last, because the snapshot of the tables can follow the messages of a topic.
         batch_topics.iter().for_each(|topic| store.set_batch_topic(topic));
         while store.dispatch() > 0 {}
@@ -485,16 +311,17 @@ impl RestoreWriter {
         }
         store.sign()?;
         store.close()?;
-        if plan.rows.is_some() {
-            MarkerFile::new(&disk, &root).note_copied()?;
-        }
+        // The broker then also starts with the rights to get and list.
+        let mark = MarkerFile::new(disk, root);
+        if plan.rows.is_some() { mark.note_copied() } else { mark.note_worked() }?;
         // Consumers may have read further, so the broker must begin with a pause.
-        note_possible_loss(&*disk, &root)?;
+        note_possible_loss(&**disk, root)?;
         // A start refuses a store without any file in this folder.
         let note = format!("up to physical offset {} and time {}\n", plan.to.0, plan.last_stored.0);
         disk.create_dir(&root.join("config"))?;
         disk.replace(&root.join("config/restored"), note.as_bytes())?;
+        disk.remove_dir(&folder.downloads())?;
         disk.remove(&root.join(IMPORT_MARKER_FILE))?;
-        Ok(disk.sync_dir(&root)?)
+        Ok(disk.sync_dir(root)?)
     }
 }

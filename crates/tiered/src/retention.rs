@@ -4,7 +4,7 @@
 //! mistake, a key can be wrong, and a copy of a store can run with other settings.
 //!
 //! ```text
-//! retention/MILLIS.keep          a master wants or has wanted this time
+//! retention/MILLIS-0.keep        a master wants or has wanted this time
 //! retention/MILLIS-TIME.ending   at TIME, a master has wanted a shorter one
 //! ```
 
@@ -31,12 +31,11 @@ struct RetentionEntry {
 
 impl RetentionEntry {
     fn parse(ListedObject { name, modified, .. }: ListedObject) -> Option<Self> {
-        let (keep_ms, ending_since) = match name.strip_suffix(".keep") {
-            Some(keep_ms) => (keep_ms, None),
-            None => {
-                let (keep_ms, since) = name.strip_suffix(".ending")?.split_once('-')?;
-                (keep_ms, Some(Millis(since.parse().ok()?).max(modified)))
-            }
+        let (keep_ms, rest) = name.split_once('-')?;
+        let ending_since = match rest.split_once('.')? {
+            ("0", "keep") => None,
+            (since, "ending") => Some(Millis(since.parse().ok()?).max(modified)),
+            _ => return None,
         };
         Some(Self { keep_ms: keep_ms.parse().ok()?, ending_since, name })
     }
@@ -55,9 +54,9 @@ pub(crate) async fn agree(
         .into_iter()
         .filter_map(RetentionEntry::parse)
         .partition(|it| it.ending_since.is_some());
-    // Skua 0.3.0 has recorded no time, so its master may have wanted any.
+    // The times are lost, and a master may have wanted any.
     if keeps.is_empty() && has_indexes {
-        let name = format!("{UNLIMITED_RETENTION_MS}.keep");
+        let name = format!("{UNLIMITED_RETENTION_MS}-0.keep");
         objects.put_empty(RETENTION_FOLDER, &name).await?;
         keeps.push(RetentionEntry { name, keep_ms: UNLIMITED_RETENTION_MS, ending_since: None });
     }
@@ -66,7 +65,7 @@ pub(crate) async fn agree(
         objects.delete_in(RETENTION_FOLDER, &ending.name).await?;
     }
     if keeps.iter().all(|it| it.keep_ms != wanted_ms) {
-        objects.put_empty(RETENTION_FOLDER, &format!("{wanted_ms}.keep")).await?;
+        objects.put_empty(RETENTION_FOLDER, &format!("{wanted_ms}-0.keep")).await?;
     }
     let (mut longest_ms, now) = (wanted_ms, objects.host.now());
     for RetentionEntry { name, keep_ms, .. } in keeps.iter().filter(|it| it.keep_ms != wanted_ms) {

@@ -17,7 +17,7 @@ use skua_protocol::{Millis, PhysicalOffset};
 use skua_store::{KeyKind, Store};
 
 use crate::error::{Result, TieredError};
-use crate::name::{LogPosition, ObjectKind, ObjectName};
+use crate::name::{LogPosition, OBJECT_LEN_MAX, ObjectKind, ObjectName};
 use crate::object::{
     ByteReader, EncodedObject, ObjectHeader, PageKey, PageKind, PageWriter, VerifiedObject,
     put_text, slot,
@@ -157,7 +157,7 @@ impl LogChunk {
         if from < store.min_physical_offset().0 || to > store.dispatched().0 {
             return Ok(false);
         }
-        let piece = Self::read(store, name.from, to.min(from + name.len), BytesMut::new())?;
+        let piece = Self::read(store, name.from, to.min(from + OBJECT_LEN_MAX), BytesMut::new())?;
         Ok(piece.walk(|_, _| true) == name.to)
     }
 
@@ -212,7 +212,7 @@ impl LogChunk {
         let names_len: usize = queues.keys().map(|(topic, _)| topic.len() + ENTRY_LEN).sum();
         let runs_len = self.bytes.len() / sizes.page * 300;
         room.reserve(self.bytes.len() + count * ENTRY_LEN + names_len + runs_len);
-        let mut pages = PageWriter::new(room);
+        let mut pages = PageWriter::new(room, sizes);
         let (mut positions, mut keys) =
             (Vec::with_capacity(count), Vec::with_capacity(hashes.len()));
         for (&(topic, queue), items) in &queues {
@@ -336,14 +336,10 @@ pub(crate) fn entries(segment: ObjectName, page: &[u8]) -> impl Iterator<Item = 
     })
 }
 
-/// All entries of a segment, sorted by queue.
-pub(crate) fn all_entries(segment: &VerifiedObject) -> impl Iterator<Item = StoredEntry<'_>> {
-    segment.pages(PageKind::Records).flat_map(|page| entries(segment.name, page))
-}
-
 /// The entries of a segment in the order of the log, without links.
 pub(crate) fn in_log_order(segment: &VerifiedObject) -> Vec<StoredEntry<'_>> {
-    let mut log: Vec<_> = all_entries(segment).filter(|entry| !entry.bytes.is_empty()).collect();
+    let all = segment.pages(PageKind::Records).flat_map(|(_, page)| entries(segment.name, page));
+    let mut log: Vec<_> = all.filter(|entry| !entry.bytes.is_empty()).collect();
     log.sort_by_key(|entry| entry.position);
     log
 }

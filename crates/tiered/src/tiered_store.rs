@@ -16,13 +16,14 @@ use skua_store::{Disk, KeyQuery, Store};
 use smol_str::SmolStr;
 
 use crate::bucket::{Bucket, TieredRuntime, blocking, within};
-use crate::cache::{ObjectCache, yield_once};
+use crate::cache::{ObjectCache, ObjectReader, PinnedPages, yield_once};
 use crate::catalog::{ObjectCatalog, TieredQueue};
 use crate::error::{Result, TieredError};
-use crate::lookup::{Message, MessageLookup, PinnedPages, SeekTarget, indexes_for};
-use crate::objects::{LIST_TIMEOUT_MS, ObjectClient};
+use crate::lookup::{Message, MessageLookup, SeekTarget};
+use crate::objects::ObjectClient;
 use crate::options::{TieredOptions, UploadSource};
 use crate::ownership::FolderOwnership;
+use crate::read_ahead::ReadAhead;
 use crate::retention;
 
 /// This file in a store's root says that the object store has worked. It has the text [`COPIED_MARKER_TEXT`] if
@@ -57,6 +58,10 @@ impl MarkerFile {
 
     pub(crate) fn is_marked_copied(&self) -> Result<bool> {
         Ok(self.disk.read_whole(&self.path)?.is_some_and(|content| !content.is_empty()))
+    }
+
+    pub(crate) fn note_worked(&self) -> Result<()> {
+        Ok(self.disk.replace(&self.path, b"")?)
     }
 
     pub(crate) fn note_copied(&self) -> Result<()> {
@@ -143,7 +148,8 @@ pub struct TieredStore {
     pub(crate) store: Arc<Store>,
     pub(crate) mark: MarkerFile,
     pub(crate) ownership: FolderOwnership,
-    cache: Arc<ObjectCache>,
+    pub(crate) cache: Arc<ObjectCache>,
+    read_ahead: Mutex<ReadAhead>,
     /// `None` until the copier has found this log's objects.
     catalog: Mutex<Option<Arc<ObjectCatalog>>>,
     pub(crate) status: Mutex<UploadStatus>,
@@ -153,8 +159,8 @@ pub struct TieredStore {
 }
 
 impl TieredStore {
-    /// Tries the object store with a real object, and keeps the store's files until they are copied.
-    /// A server that fails or is silent is an error only if it has never worked for this store.
+    /// Keeps the store's files until they are copied. The first start tries the object store with a real
+    /// object. A later one fails only for objects of another format, because a broker can serve its disk.
     pub async fn open(
         options: TieredOptions,
         (bucket, host): (Arc<dyn Bucket>, Arc<dyn TieredRuntime>),
@@ -162,23 +168,19 @@ impl TieredStore {
         (disk, root): (&Arc<dyn Disk>, &Path),
     ) -> Result<Arc<Self>> {
         store.keep_uncopied(PhysicalOffset(0));
-        let objects =
-            Arc::new(ObjectClient::new(bucket, host.clone(), &options.folder, LIST_TIMEOUT_MS));
-        let (mark, probe) = (MarkerFile::new(disk, root), objects.probe(&options.writer));
+        let objects = Arc::new(ObjectClient::new(bucket, host.clone(), &options.folder, None));
+        let mark = MarkerFile::new(disk, root);
         let ownership =
             FolderOwnership::open(&options, objects.clone(), store.clone(), (disk, root))?;
-        let is_own = async {
-            probe.await?;
-            ownership.prove().await
-        };
         let is_foreign = if disk.exists(&mark.path) {
-            match within(&*host, STARTUP_TIMEOUT_MS, is_own).await {
-                Some(Err(error @ TieredError::Refused(_))) => return Err(error),
+            match within(&*host, STARTUP_TIMEOUT_MS, ownership.prove()).await {
+                Some(Err(error @ TieredError::Format { .. })) => return Err(error),
                 is_own => is_own == Some(Ok(false)),
             }
         } else {
-            let is_own = is_own.await?;
-            disk.replace(&mark.path, b"")?;
+            let is_own = ownership.prove().await?;
+            objects.probe(&options.writer).await?;
+            mark.note_worked()?;
             !is_own
         };
         if is_foreign && ownership.is_log_empty() {
@@ -204,6 +206,7 @@ impl TieredStore {
             mark,
             ownership,
             cache,
+            read_ahead: Mutex::default(),
             catalog: Mutex::default(),
             firsts: Mutex::default(),
             status,
@@ -250,12 +253,10 @@ impl TieredStore {
     pub(crate) fn allow_deletions(&self) {
         let (catalog, log_start) =
             (self.catalog().unwrap_or_default(), self.store.min_physical_offset().0);
-        let end =
-            catalog.end().map_or(0, |end| end.offset - 1).min(lock(&self.status).present_until);
-        let gap =
-            catalog.start().filter(|start| catalog.has_gap && start.offset > log_start).map(|_| 0);
+        let end = catalog.indexes.end().map_or(0, |end| end.offset - 1);
+        let end = end.min(lock(&self.status).present_until);
         let damaged = self.objects.damaged().into_keys().filter(|it| it.to.offset > log_start);
-        let until = damaged.map(|name| name.from.offset).chain(gap).fold(end, u64::min);
+        let until = damaged.map(|name| name.from.offset).fold(end, u64::min);
         self.store.keep_uncopied(PhysicalOffset(until));
     }
 
@@ -289,16 +290,15 @@ impl TieredStore {
             }
             None => retention::UNLIMITED_RETENTION_MS,
         };
-        let has_indexes = self.catalog().is_none_or(|it| !it.indexes.is_empty());
+        let has_indexes = self.catalog().is_none_or(|it| it.indexes.last().is_some());
         retention::agree(&self.objects, writer, wanted_ms, has_indexes).await
     }
 
     pub fn state(&self) -> TieredState {
         let (host, catalog) = (&self.objects.host, self.catalog());
-        let stored = catalog.as_ref().and_then(|it| Some(it.end()?.offset - it.start()?.offset));
-        let gap = catalog.as_ref().filter(|it| it.has_gap).and_then(|it| it.start());
-        let gap = gap.map(|start| TieredError::Gap(start.offset));
-        let damaged = self.objects.damaged().into_values().chain(gap);
+        let chain = catalog.as_ref().map(|it| &it.indexes);
+        let stored = chain.and_then(|it| Some(it.end()?.offset - it.start()?.offset));
+        let damaged = self.objects.damaged().into_values();
         let (start, end) = (self.store.min_physical_offset().0, self.store.dispatched().0);
         let (requests, status) = (self.objects.requests(), lock(&self.status));
         let behind = end.saturating_sub(status.copied.unwrap_or(start));
@@ -328,10 +328,11 @@ impl TieredStore {
         })
     }
 
-    async fn lookup(&self, pins: PinnedPages) -> MessageLookup {
+    async fn lookup(&self, pins: PinnedPages) -> Result<MessageLookup> {
         loop {
             if let Some(catalog) = self.catalog() {
-                return MessageLookup { cache: self.cache.clone(), catalog, pins };
+                let reader = ObjectReader { cache: self.cache.clone(), pins };
+                return catalog.fault.clone().map_or(Ok(MessageLookup { reader, catalog }), Err);
             }
             yield_once().await;
             self.objects.host.sleep(CATALOG_POLL_INTERVAL_MS).await;
@@ -345,7 +346,7 @@ impl TieredStore {
     ) -> std::result::Result<T, PendingRead> {
         let (tiered, pins) = (self.clone(), PinnedPages::default());
         let own = pins.clone();
-        let mut search = Box::pin(async move { search(tiered.lookup(own).await).await });
+        let mut search = Box::pin(async move { search(tiered.lookup(own).await?).await });
         let rest: BoxFuture<Result<()>> = match search.as_mut().now_or_never() {
             Some(Ok(found)) => return Ok(found),
             Some(Err(error)) => Box::pin(ready(Err(error))),
@@ -361,7 +362,7 @@ impl TieredStore {
         topic: &str,
         queue: QueueId,
     ) -> std::result::Result<Option<TieredQueue>, PendingRead> {
-        let catalog = match self.catalog() {
+        let catalog = match self.catalog().filter(|it| it.fault.is_none()) {
             Some(catalog) => catalog,
             None => self.attempt(|lookup| ready(Ok(lookup.catalog)))?,
         };
@@ -369,27 +370,30 @@ impl TieredStore {
     }
 
     /// Some records of a queue, from the one with this queue offset on. Also starts to fetch the queue's
-    /// next page, because a consumer will want it soon.
+    /// next pages, because a consumer will want them soon.
     pub fn messages(
         self: &Arc<Self>,
         queue: &TieredQueue,
         QueueOffset(from): QueueOffset,
     ) -> std::result::Result<Vec<Message>, PendingRead> {
-        let read = |offset| {
-            let queue = queue.clone();
-            self.attempt(move |lookup| async move {
-                let mut found = lookup.find(&queue, SeekTarget::at(offset)).await?;
-                lookup.follow_links(&mut found.messages).await?;
-                Ok(found)
-            })
-        };
-        let found = read(from)?;
-        if found.page_end > from
-            && let Err(next) = read(found.page_end)
-        {
-            next.start();
+        let own = queue.clone();
+        let found = self.attempt(move |lookup| async move {
+            let mut found = lookup.find(&own, SeekTarget::at(from)).await?;
+            lookup.follow_links(&mut found.messages).await?;
+            Ok(found)
+        });
+        let (host, sizes) = (&self.objects.host, self.options.sizes);
+        let read = (from, found.as_ref().ok().map(|it| it.page_end));
+        let window = lock(&self.read_ahead).on_read(queue, read, sizes, host.monotonic());
+        if let (Some(window), Some(catalog)) = (window, self.catalog()) {
+            let (lookup, queue) =
+                (MessageLookup { reader: self.cache.reader(), catalog }, queue.clone());
+            // The read that needs a page reports its error.
+            let prefetch =
+                async move { drop(lookup.prefetch(&queue, from, (window, sizes.page / 4)).await) };
+            host.spawn(Box::pin(prefetch));
         }
-        Ok(found.messages)
+        Ok(found?.messages)
     }
 
     /// The queue offset and the store time of the first record from `from` on that was stored at `time`
@@ -433,8 +437,9 @@ impl TieredStore {
 
     /// Whether [`find_by_key`](Self::find_by_key) could find anything.
     pub fn may_have(&self, query: &KeyQuery<'_>, PhysicalOffset(before): PhysicalOffset) -> bool {
-        before > 0
-            && self.catalog().is_none_or(|it| !indexes_for(&it.indexes, query, before).is_empty())
+        let last =
+            async { self.lookup(PinnedPages::default()).await?.index_before(before, query).await };
+        before > 0 && last.now_or_never() != Some(Ok(None))
     }
 
     /// The newest matching records before a physical offset, oldest first.
@@ -444,7 +449,7 @@ impl TieredStore {
         before: PhysicalOffset,
     ) -> Result<Vec<Bytes>> {
         let search =
-            async { self.lookup(PinnedPages::default()).await.find_by_key(query, before.0).await };
+            async { self.lookup(PinnedPages::default()).await?.find_by_key(query, before.0).await };
         Ok(self.in_time(search).await?.into_values().collect())
     }
 }

@@ -1,27 +1,26 @@
 //! Keeps the bucket and the catalog up to date. Every broker finds the indexes of its own log, and a
 //! master also copies the log.
 //!
-//! A master puts one object at a time, so its chain has no holes. It reads each segment back before the
-//! segment gets into an index, and only an index lets a broker delete local files.
+//! A master puts some objects at a time, but an object counts only after all earlier ones. It reads each
+//! segment back before the segment gets into an index, and only an index lets a broker delete local files.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::pin::pin;
 use std::sync::Arc;
 
-use bytes::BytesMut;
-use futures_util::future::{Either, join, select};
+use bytes::{Bytes, BytesMut};
+use futures_util::future::{Either, select};
 use skua_coverage::PastBug;
 use skua_protocol::Millis;
 use skua_protocol::sync::lock;
 
-use crate::backup::intact;
-use crate::bucket::blocking;
-use crate::buffer::ReusableBuffer;
+use crate::bucket::{Task, blocking};
+use crate::buffer::BufferPool;
 use crate::catalog::ObjectCatalog;
 use crate::cleaner::ObjectCleaner;
 use crate::deletion_guard::DeletionGuard;
-use crate::error::{Result, TieredError};
+use crate::error::{Result, TieredError, intact};
 use crate::index::IndexBuilder;
 use crate::name::{LogPosition, ObjectKind, ObjectName, ObjectsByEnd};
 use crate::object::{EncodedObject, ObjectHeader, RestoreRequirement};
@@ -32,6 +31,10 @@ use crate::tiered_store::TieredStore;
 
 /// The longest pause between two rounds.
 const POLL_INTERVAL_MS: i64 = 1000;
+/// The most puts of segments at a time, and the most reads that check them. Each needs the memory of its
+/// object, and one connection to a cloud carries about 50 MB/s.
+const PUTS_MAX: usize = 3;
+const READ_BACKS_MAX: usize = 2;
 
 /// The work in the background of a broker with an object store.
 pub struct UploadWorker {
@@ -60,6 +63,8 @@ struct UnindexedTail {
     buffers: UploadBuffers,
     /// The next listing begins here. That is one index back, because tails may be left there.
     list_from: u64,
+    /// The physical offsets that the last listing has left out.
+    skipped: Range<u64>,
     /// For each object of the last listing, whether its content is in this log. `None` if that was not
     /// checked.
     listed: BTreeMap<ObjectName, Option<bool>>,
@@ -68,10 +73,26 @@ struct UnindexedTail {
 /// The memory of a master that has something to copy.
 #[derive(Default)]
 struct UploadBuffers {
-    /// For the part of the log that is encoded, and then for the segment that is read back.
-    input: ReusableBuffer,
-    /// For the object that is put.
-    output: ReusableBuffer,
+    /// For the part of the log that is encoded, and for the segments that are read back.
+    input: BufferPool,
+    /// For the objects that are put.
+    output: BufferPool,
+}
+
+/// The result of a round, or of a part of it. A greater one counts more.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Progress {
+    Idle,
+    /// A transfer is still running, so it is not known whether the object store works.
+    Waiting,
+    Advanced,
+}
+
+/// An object that is not known to be stored. A failed put is repeated unchanged, because it may have worked.
+struct Upload {
+    object: EncodedObject,
+    put: Option<Task<()>>,
+    needs: Option<RestoreRequirement>,
 }
 
 struct Uploader {
@@ -80,8 +101,8 @@ struct Uploader {
     /// The chain from there on: first segments, then tails.
     segments: Vec<ObjectName>,
     tails: Vec<ObjectName>,
-    /// The next object. A failed put is repeated unchanged, because it may have worked.
-    unsent: Option<EncodedObject>,
+    /// The next objects: some segments, or one tail.
+    unsent: VecDeque<Upload>,
     /// The newest result of [`UploadSource::needed_from`] that the chain has reached. Each later object repeats
     /// it, because the tail that had it first is deleted.
     reached: Option<RestoreRequirement>,
@@ -98,12 +119,13 @@ struct Indexer {
     builder: Option<IndexBuilder>,
     /// A complete index, and its segments.
     unsent: Option<(EncodedObject, Vec<ObjectName>)>,
+    /// The downloads of the next segments.
+    reads: VecDeque<(ObjectName, Task<Bytes>)>,
 }
 
 /// The result of one step of the [`Indexer`].
 enum IndexStepResult {
-    Nothing,
-    Segment,
+    Unindexed(Progress),
     /// This segment must be stored again.
     Damaged(ObjectName, TieredError),
     /// An index is stored and verified. It has this many segments.
@@ -127,7 +149,7 @@ impl UploadWorker {
     pub async fn run(mut self, stop: impl Future<Output = u64>) {
         let LocalLog { tiered, source } = self.log.clone();
         let cleaner = pin!(ObjectCleaner::new(tiered.clone(), source.clone()).run());
-        let pause_ms = POLL_INTERVAL_MS.min(tiered.options.copy_ms / 4);
+        let pause_ms = self.log.pause_ms();
         let guard = pin!(DeletionGuard::new(tiered.clone()).run(pause_ms));
         let copier = pin!(async move {
             let (host, mut stop) = (&tiered.objects.host, pin!(stop));
@@ -162,6 +184,7 @@ impl UploadWorker {
         tiered.allow_deletions();
         let mut status = lock(&tiered.status);
         match (&result, status.failure.take()) {
+            (Ok(Progress::Waiting), failure) => status.failure = failure,
             (Ok(_), None) => {}
             (Ok(_), Some(_)) => tracing::info!("the object store works again"),
             (Err(error), Some((_, since))) => status.failure = Some((error.clone(), since)),
@@ -170,10 +193,10 @@ impl UploadWorker {
                 status.failure = Some((error.clone(), tiered.objects.host.monotonic()));
             }
         }
-        result.unwrap_or(false)
+        result.is_ok_and(|progress| progress != Progress::Idle)
     }
 
-    async fn round(&mut self, is_master: bool) -> Result<bool> {
+    async fn round(&mut self, is_master: bool) -> Result<Progress> {
         let (log, tiered) = (self.log.clone(), self.log.tiered.clone());
         let host = &tiered.objects.host;
         if !is_master {
@@ -188,46 +211,56 @@ impl UploadWorker {
             }
             self.next_listing = host.monotonic().plus(tiered.options.copy_ms / 2);
         }
-        let (Some(open), Some(catalog)) = (&mut self.open, tiered.catalog()) else {
-            return Ok(false);
+        let Some(open) = self.open.as_mut().filter(|_| tiered.catalog().is_some()) else {
+            return Ok(Progress::Idle);
         };
-        let (start, segments) = (open.uploader.start, open.uploader.segments.clone());
         // In this order, because the copy must have the records that made the deleted files needless.
         let log_start = tiered.store.min_physical_offset().0;
         let (now, dispatched) = (host.now(), tiered.store.dispatched().0);
         let prepared = open.uploader.prepare(&log, dispatched, &mut open.buffers).await;
-        let indexing = open.indexer.step(&log, &catalog, start, &segments, &mut open.buffers.input);
-        let (uploaded, indexed) = join(open.uploader.put(&log), indexing).await;
-        let (uploaded, is_complete) =
-            (prepared.and(uploaded), open.uploader.end().offset >= dispatched);
+        let uploaded = prepared.and(open.uploader.put(&log).await);
+        let is_complete = open.uploader.end().offset >= dispatched;
         if is_complete {
             let mut status = lock(&tiered.status);
             (status.copied_at, status.needed_from) = (now, status.needed_from.max(log_start));
         }
-        match indexed? {
-            IndexStepResult::Nothing => {
-                if is_complete {
-                    open.buffers = UploadBuffers::default();
-                }
-                return uploaded;
-            }
-            IndexStepResult::Segment => {}
+        // The copy of new records does not wait for a download.
+        let wait_ms = if uploaded == Ok(Progress::Idle) { log.pause_ms() } else { 0 };
+        let mut indexed = self.index(wait_ms).await?;
+        if indexed == Progress::Advanced {
+            indexed = indexed.max(self.index(0).await?);
+        }
+        if let Some(open) = self.open.as_mut().filter(|_| is_complete && indexed == Progress::Idle)
+        {
+            open.buffers = UploadBuffers::default();
+        }
+        Ok(uploaded?.max(indexed))
+    }
+
+    /// Takes one step towards the next index. Waits at most `wait_ms` for a segment.
+    async fn index(&mut self, wait_ms: i64) -> Result<Progress> {
+        let log = &self.log;
+        let (Some(open), Some(catalog)) = (&mut self.open, log.tiered.catalog()) else {
+            return Ok(Progress::Idle);
+        };
+        let UnindexedTail { uploader, indexer, buffers, .. } = open;
+        match indexer.step(log, &catalog, uploader, &mut buffers.input, wait_ms).await? {
+            IndexStepResult::Unindexed(progress) => Ok(progress),
             IndexStepResult::Damaged(name, error) => {
-                open.uploader.store_again(&log, name).await?;
+                uploader.store_again(log, name).await?;
                 // The round fails, so that a store which damages every object is reported.
-                return Err(error);
+                Err(error)
             }
             IndexStepResult::Index(name, count) => {
-                let indexes = catalog.indexes.iter().copied().chain([name]).collect();
-                log.adopt(indexes, catalog.has_gap).await?;
+                log.adopt(name, catalog.starts.clone(), &catalog).await?;
                 // An index without records has the name of the one that could not be proven.
                 self.rejected.remove(&name);
-                open.indexer.unsent = None;
-                open.uploader.segments.drain(..count);
-                open.uploader.start = name.to;
+                indexer.unsent = None;
+                uploader.segments.drain(..count);
+                uploader.start = name.to;
+                Ok(Progress::Advanced)
             }
         }
-        uploaded.map(|_| true)
     }
 
     /// Fails at a master whose folder has only other logs. A replica is not judged, because it may not have
@@ -250,38 +283,39 @@ impl UploadWorker {
         let (log, tiered) = (self.log.clone(), self.log.tiered.clone());
         let (start, end) = (tiered.store.min_physical_offset().0, tiered.store.dispatched().0);
         let known = tiered.catalog().unwrap_or_default();
-        // An intact catalog has the indexes of deleted files, so this work does not grow with the kept log.
-        let is_known =
-            !known.indexes.is_empty() && !known.has_gap && tiered.objects.damaged().is_empty();
-        let from =
-            if is_known { start.saturating_sub(tiered.store.commit_log_file_size()) } else { 0 };
-        let listed = tiered.objects.list_indexes(from..u64::MAX).await?;
+        let from = start.saturating_sub(tiered.store.commit_log_file_size());
+        let listed = tiered.objects.list(ObjectKind::Index, from..end + 1).await?;
+        // After the indexes, because a start is stored before the indexes that it replaces are deleted.
+        let starts = Vec::from_iter(tiered.objects.starts().await?.into_keys());
         self.rejected.retain(|name| listed.contains_key(name));
-        let is_candidate =
-            |it: &ObjectName| it.kind == ObjectKind::Index && (start..=end).contains(&it.to.offset);
+        let is_candidate = |it: &ObjectName| (start..=end).contains(&it.to.offset);
         let mut candidates: Vec<_> = listed.keys().copied().filter(is_candidate).collect();
         // At a master, an index after a lost one comes last, so that the lost one is made again.
-        let starts = listed.keys().filter(|it| it.kind == ObjectKind::Start);
-        let mut reached: BTreeSet<_> = starts.map(|it| it.to).collect();
+        let mut reached: BTreeSet<_> = starts.iter().map(|it| it.to).collect();
         for ObjectName { from, to, .. } in &candidates {
             if from.offset <= start || from.is_root() || reached.contains(from) {
                 reached.insert(*to);
             }
         }
-        let rank = |it: &ObjectName| {
-            (is_master && reached.contains(&it.to), it.to.offset, known.indexes.last() == Some(it))
-        };
-        candidates.sort_by_key(rank);
+        // The master then makes the later ones again, too, because their links name the lost one.
+        let own = known.indexes.last().filter(|_| self.open.is_some());
+        candidates.sort_by_key(|it| {
+            (is_master && reached.contains(&it.to), Some(*it) == own, it.to.offset, listed[it])
+        });
+        let mut unreadable = None;
         for &index in candidates.iter().rev() {
             if self.rejected.contains(&index) {
                 continue;
             }
-            match log.try_index(index, &listed, &known).await {
+            match log.try_index(index, &starts, &known).await {
                 Ok(true) => return Ok(()),
                 Ok(false) if index.to.offset > start => drop(self.rejected.insert(index)),
-                Err(error) if !error.is_of_object() => return Err(error),
+                Ok(false) => {}
                 // A master makes a damaged index again, from the one before it.
-                Ok(false) | Err(_) => {}
+                Err(error) if error.is_of_object() => {
+                    unreadable.get_or_insert((index, error));
+                }
+                Err(error) => return Err(error),
             }
         }
         // A new replica cannot tell whether these objects are its own, until it has copied more.
@@ -292,6 +326,13 @@ impl UploadWorker {
         let mark = tiered.mark.clone();
         let was_copied =
             start > 0 && blocking(&*tiered.objects.host, move || mark.is_marked_copied()).await?;
+        if was_copied
+            && let Some((index, error)) = unreadable
+            && log.has_listed_end(index).await?
+        {
+            tiered.set_catalog(Some(ObjectCatalog::unreadable(index, error)));
+            return Ok(());
+        }
         if was_copied {
             self.open = None;
             tiered.set_catalog(None);
@@ -311,28 +352,28 @@ impl UploadWorker {
     async fn find_open_end(&mut self) -> Result<()> {
         let (log, tiered) = (self.log.clone(), self.log.tiered.clone());
         let Some(catalog) = tiered.catalog() else { return Ok(()) };
-        let start =
-            catalog.end().unwrap_or(LogPosition::root(tiered.store.min_physical_offset().0));
-        // Another broker has been master, and has written an index.
+        let (objects, last) = (&tiered.objects, catalog.indexes.last());
+        let root = LogPosition::root(tiered.store.min_physical_offset().0);
+        let start = last.map_or(root, |last| last.to);
+        // The last index is lost.
         self.open.take_if(|open| open.uploader.start != start);
-        let before_last = catalog.indexes.last().map_or(start.offset, |last| last.from.offset);
+        let before_last = last.map_or(start.offset, |last| last.from.offset);
         let from = self.open.as_ref().map_or(before_last, |open| open.list_from);
         // After a restore to an earlier time, the old generation can have weeks of later objects. Only
-        // their end is listed again, because a second master would write there.
-        let known = self
-            .open
-            .as_ref()
-            .and_then(|open| open.listed.keys().rfind(|it| it.kind == ObjectKind::Segment));
-        let skipped = tiered.store.dispatched().0 + 1..known.map_or(0, |last| last.from.offset);
+        // their end is listed, because a second master would write there.
+        let tips = objects.tips().await?;
+        let farthest = tips.keys().map(|it| it.to.offset).max().unwrap_or(0);
+        let skipped = tiered.store.dispatched().0 + 1..farthest;
         let listed = if skipped.is_empty() {
-            tiered.objects.list(ObjectKind::Segment, from..u64::MAX).await?
+            objects.list(ObjectKind::Segment, from..u64::MAX).await?
         } else {
-            let mut near = tiered.objects.list(ObjectKind::Segment, from..skipped.start).await?;
-            near.append(
-                &mut tiered.objects.list(ObjectKind::Segment, skipped.end..u64::MAX).await?,
-            );
+            let mut near = objects.list(ObjectKind::Segment, from..skipped.start).await?;
+            near.append(&mut objects.list(ObjectKind::Segment, skipped.end..u64::MAX).await?);
             near
         };
+        if let Some(last) = last.filter(|last| !tips.contains_key(last)) {
+            objects.put_tip(last).await?;
+        }
         let open = match &mut self.open {
             Some(open) => open,
             none => {
@@ -355,6 +396,10 @@ impl UploadWorker {
 }
 
 impl LocalLog {
+    fn pause_ms(&self) -> i64 {
+        POLL_INTERVAL_MS.min(self.tiered.options.copy_ms / 4)
+    }
+
     async fn has_segment(&self, name: ObjectName) -> Result<bool> {
         let store = self.tiered.store.clone();
         blocking(&*self.tiered.objects.host, move || LogChunk::is_in_log(&store, name)).await
@@ -372,7 +417,16 @@ impl LocalLog {
             }
             return Ok(false);
         }
-        let segments = objects.head(index).await?.segments;
+        self.has_end(&objects.head(index).await?.segments).await
+    }
+
+    /// Like [`has_index`](Self::has_index), for an index whose head cannot be read.
+    async fn has_listed_end(&self, index: ObjectName) -> Result<bool> {
+        let listed = self.tiered.objects.list(ObjectKind::Segment, index.offsets()).await?;
+        self.has_end(&ObjectsByEnd::of(listed.into_keys()).chain_to(index.to)).await
+    }
+
+    async fn has_end(&self, segments: &[ObjectName]) -> Result<bool> {
         let Some(last) = segments.iter().rposition(|it| it.has_records()) else { return Ok(false) };
         for segment in &segments[last..] {
             if !self.has_segment(*segment).await? {
@@ -386,26 +440,26 @@ impl LocalLog {
     async fn try_index(
         &self,
         index: ObjectName,
-        listed: &ObjectListing,
+        starts: &[ObjectName],
         known: &ObjectCatalog,
     ) -> Result<bool> {
-        if !known.indexes.iter().rev().any(|own| *own == index) && !self.has_index(index).await? {
+        if !known.indexes.links_to(index) && !self.has_index(index).await? {
             return Ok(false);
         }
-        // An index that is known stays in the chain if it is missing, so that reads can name it.
-        let links = ObjectsByEnd::of(listed.keys().chain(&known.indexes).copied());
-        let mut indexes = links.chain_to(index.from);
-        indexes.push(index);
-        let has_gap = links.is_gap(indexes[0]);
-        if (&indexes, has_gap) != (&known.indexes, known.has_gap) {
-            self.adopt(indexes, has_gap).await?;
+        if known.indexes.last() != Some(index) || known.starts != starts || known.fault.is_some() {
+            self.adopt(index, starts.to_vec(), known).await?;
         }
         Ok(true)
     }
 
-    async fn adopt(&self, indexes: Vec<ObjectName>, has_gap: bool) -> Result<()> {
+    async fn adopt(
+        &self,
+        last: ObjectName,
+        starts: Vec<ObjectName>,
+        known: &ObjectCatalog,
+    ) -> Result<()> {
         let (objects, mark) = (&self.tiered.objects, self.tiered.mark.clone());
-        let catalog = ObjectCatalog::load(objects, indexes, has_gap).await?;
+        let catalog = ObjectCatalog::load(&self.tiered.cache.reader(), last, starts, known).await?;
         // A full disk needs the deletions that the catalog allows. The next index tries again.
         if let Err(error) = blocking(&*objects.host, move || mark.note_copied()).await {
             skua_coverage::warn!(%error, "a start without the object store would not be refused");
@@ -414,10 +468,11 @@ impl LocalLog {
         Ok(())
     }
 
-    fn head(&self, needs: Option<RestoreRequirement>) -> ObjectHeader {
+    fn head(&self) -> ObjectHeader {
         let (writer, file_size) =
             (self.tiered.options.writer.clone(), self.tiered.store.commit_log_file_size());
-        ObjectHeader { writer, file_size, needs, ..ObjectHeader::default() }
+        let copied = lock(&self.tiered.status).copied.unwrap_or(0);
+        ObjectHeader { writer, file_size, copied, ..ObjectHeader::default() }
     }
 
     /// Makes an object of the log from `from` up to `limit`. It has the first of `needs` whose end it
@@ -433,7 +488,8 @@ impl LocalLog {
         let log = self.clone();
         let encode = move || {
             let (store, sizes) = (&log.tiered.store, log.tiered.options.sizes);
-            let head = |end| log.head(needs.into_iter().flatten().find(|it| it.as_of <= end));
+            let needs = |end| needs.into_iter().flatten().find(|it| it.as_of <= end);
+            let head = |end| ObjectHeader { needs: needs(end), ..log.head() };
             LogChunk::read(store, from, limit, input)?.encode(store, kind, sizes, output, head)
         };
         blocking(&*self.tiered.objects.host, encode).await
@@ -473,7 +529,7 @@ impl UnindexedTail {
             start,
             segments,
             tails: Vec::new(),
-            unsent: None,
+            unsent: VecDeque::new(),
             reached: None,
             asked: None,
             next_tail,
@@ -501,7 +557,14 @@ impl UnindexedTail {
         status.needed_from = uploader.reached.map_or(0, |needs| needs.from);
         tracing::info!(from = copied, "this master copies the commit log to the object store");
         let (indexer, buffers) = Default::default();
-        Ok(Self { uploader, indexer, buffers, list_from: start.offset, listed: checked })
+        Ok(Self {
+            uploader,
+            indexer,
+            buffers,
+            list_from: start.offset,
+            skipped: 0..u64::MAX,
+            listed: checked,
+        })
     }
 
     /// Compares new objects with the log. A former master may have stored one late, but only a second
@@ -512,11 +575,15 @@ impl UnindexedTail {
         listed: &ObjectListing,
         skipped: Range<u64>,
     ) -> Result<()> {
-        let own =
-            self.uploader.own.drain(..).chain(self.uploader.unsent.as_ref().map(|it| it.name));
+        let own = self.uploader.own.drain(..);
+        let own = own.chain(self.uploader.unsent.iter().map(|it| it.object.name));
         self.listed.extend(own.map(|name| (name, Some(true))));
-        self.listed
-            .retain(|name, _| listed.contains_key(name) || skipped.contains(&name.from.offset));
+        self.listed.retain(|name, _| listed.contains_key(name));
+        // An object that the last listing has left out may be old.
+        let skipped = std::mem::replace(&mut self.skipped, skipped);
+        for &name in listed.keys().filter(|it| skipped.contains(&it.from.offset)) {
+            self.listed.entry(name).or_default();
+        }
         let (objects, log_start) = (&log.tiered.objects, log.tiered.store.min_physical_offset().0);
         let mut foreign = None;
         for &name in listed.keys() {
@@ -577,47 +644,80 @@ impl Uploader {
         self.tails.last().map_or(self.sealed(), |last| last.to)
     }
 
-    /// Makes the next object, if one is due for a log that ends at `dispatched`.
+    /// Makes the objects that are due for a log that ends at `dispatched`, and starts their puts.
     async fn prepare(
         &mut self,
         log: &LocalLog,
         dispatched: u64,
         buffers: &mut UploadBuffers,
     ) -> Result<()> {
-        let TieredStore { objects, store, options, .. } = &*log.tiered;
-        let (now, sealed, file_size) =
-            (objects.host.monotonic(), self.sealed(), store.commit_log_file_size());
-        let file_end = (sealed.offset / file_size + 1) * file_size;
-        let limit = file_end.min(sealed.offset + options.sizes.segment);
-        let (kind, from) = match self.tails.len() {
-            _ if self.unsent.is_some() => return Ok(()),
-            _ if dispatched >= limit => (ObjectKind::Segment, sealed),
-            _ if dispatched <= self.end().offset || now < self.next_tail => return Ok(()),
-            tails if tails >= options.sizes.tails => (ObjectKind::Segment, sealed),
-            _ => (ObjectKind::Tail, self.end()),
-        };
-        if dispatched < limit {
-            self.next_tail = now.plus(options.copy_ms / 2);
+        loop {
+            for Upload { object, put, .. } in self.unsent.iter_mut().filter(|it| it.put.is_none()) {
+                let (objects, object) = (log.tiered.objects.clone(), object.clone());
+                let host = &*log.tiered.objects.host;
+                *put = Some(Task::spawn(host, async move { objects.put(object).await }));
+            }
+            let Some((kind, from, limit)) = self.next_object(log, dispatched) else {
+                return Ok(());
+            };
+            if self.asked.is_none() {
+                self.asked = Some(log.needs().await?);
+            }
+            // An object can be longer than its part of the log. Room that is not used costs no memory.
+            let len = 2 * dispatched.min(limit).saturating_sub(from.offset);
+            let room = (buffers.input.take(len), buffers.output.take(len));
+            let reached = self.reached.filter(|_| !PastBug::SegmentsLackRestoreStart.is_planted());
+            let object = log.encode(kind, from, limit, [self.asked, reached], room).await?;
+            let end = object.name.to.offset;
+            self.reached = self.asked.take_if(|it| it.as_of <= end).or(self.reached);
+            let needs = self.reached.filter(|it| it.as_of <= end);
+            self.unsent.push_back(Upload { object, put: None, needs });
         }
-        if self.asked.is_none() {
-            self.asked = Some(log.needs().await?);
-        }
-        // An object is longer than its part of the log. Room that is not used costs no memory.
-        let len = 2 * dispatched.min(limit).saturating_sub(from.offset);
-        let room = (buffers.input.take(len), buffers.output.take(len));
-        let reached = self.reached.filter(|_| !PastBug::SegmentsLackRestoreStart.is_planted());
-        let object = log.encode(kind, from, limit, [self.asked, reached], room).await?;
-        self.reached = self.asked.take_if(|it| it.as_of <= object.name.to.offset).or(self.reached);
-        self.unsent = Some(object);
-        Ok(())
     }
 
-    /// Stores the next object. Returns false if there is none.
-    async fn put(&mut self, log: &LocalLog) -> Result<bool> {
-        let Some(object) = self.unsent.clone() else { return Ok(false) };
-        let name = object.name;
-        log.tiered.objects.put(object).await?;
-        self.unsent = None;
+    /// The kind, the start and the greatest end of the next object, if one is due.
+    fn next_object(
+        &mut self,
+        log: &LocalLog,
+        dispatched: u64,
+    ) -> Option<(ObjectKind, LogPosition, u64)> {
+        let TieredStore { objects, store, options, .. } = &*log.tiered;
+        let last = self.unsent.back().map(|it| it.object.name);
+        if self.unsent.len() >= PUTS_MAX || last.is_some_and(|it| it.kind == ObjectKind::Tail) {
+            return None;
+        }
+        let (now, file_size) = (objects.host.monotonic(), store.commit_log_file_size());
+        let sealed = last.map_or(self.sealed(), |last| last.to);
+        let file_end = (sealed.offset / file_size + 1) * file_size;
+        let limit = file_end.min(sealed.offset + options.sizes.segment);
+        if dispatched >= limit {
+            return Some((ObjectKind::Segment, sealed, limit));
+        }
+        if last.is_some() || dispatched <= self.end().offset || now < self.next_tail {
+            return None;
+        }
+        self.next_tail = now.plus(options.copy_ms / 2);
+        let has_many_tails = self.tails.len() >= options.sizes.tails;
+        Some(if has_many_tails {
+            (ObjectKind::Segment, sealed, limit)
+        } else {
+            (ObjectKind::Tail, self.end(), limit)
+        })
+    }
+
+    /// Waits a moment for the first put.
+    async fn put(&mut self, log: &LocalLog) -> Result<Progress> {
+        let Some(Upload { object, put, needs }) = self.unsent.front_mut() else {
+            return Ok(Progress::Idle);
+        };
+        let (name, needs) = (object.name, *needs);
+        let task = put.as_mut().expect("`prepare` has started all puts");
+        let Some(result) = task.result(&*log.tiered.objects.host, log.pause_ms()).await else {
+            return Ok(Progress::Waiting);
+        };
+        *put = None;
+        result?;
+        self.unsent.pop_front();
         self.own.push(name);
         if name.kind == ObjectKind::Segment {
             self.tails.clear();
@@ -627,13 +727,13 @@ impl Uploader {
         }
         let mut status = lock(&log.tiered.status);
         status.copied = Some(name.to.offset);
-        if let Some(needs) = self.reached.filter(|it| it.as_of <= name.to.offset) {
+        if let Some(needs) = needs {
             status.needed_from = needs.from;
         }
         if name.has_records() {
             status.copied_at = name.time;
         }
-        Ok(true)
+        Ok(Progress::Advanced)
     }
 
     /// Replaces an object that is missing or damaged, and that no index has yet.
@@ -662,29 +762,45 @@ impl Uploader {
 }
 
 impl Indexer {
-    /// Reads one segment back and adds it to the next index, or stores that index. `segments` begin at
-    /// `start`.
+    /// Reads one segment back and adds it to the next index, or stores that index.
     async fn step(
         &mut self,
         log: &LocalLog,
-        catalog: &ObjectCatalog,
-        start: LogPosition,
-        segments: &[ObjectName],
-        buffer: &mut ReusableBuffer,
+        catalog: &Arc<ObjectCatalog>,
+        &Uploader { start, ref segments, .. }: &Uploader,
+        buffer: &mut BufferPool,
+        wait_ms: i64,
     ) -> Result<IndexStepResult> {
         let TieredStore { objects, store, options, .. } = &*log.tiered;
+        if let Some(fault) = catalog.fault.clone() {
+            return Err(fault);
+        }
         // A segment that was stored again has a new name.
         self.unsent.take_if(|(_, own)| !segments.starts_with(own));
         self.builder.take_if(|builder| !segments.starts_with(builder.segments()));
         if let Some((index, own)) = self.unsent.clone() {
             let name = index.name;
             objects.put(index).await?;
-            objects.whole_in(name, buffer.take(name.len)).await?;
+            objects.whole(name).await?;
+            objects.put_tip(name).await?;
             return Ok(IndexStepResult::Index(name, own.len()));
         }
-        let done = self.builder.as_ref().map_or(0, |builder| builder.segments().len());
-        let Some(&next) = segments.get(done) else { return Ok(IndexStepResult::Nothing) };
-        let segment = match objects.whole_in(next, buffer.take(next.len)).await {
+        let rest = &segments[self.builder.as_ref().map_or(0, |builder| builder.segments().len())..];
+        let is_next = self.reads.iter().zip(rest).take_while(|(read, next)| read.0 == **next);
+        self.reads.truncate(is_next.count());
+        for &name in rest.iter().take(READ_BACKS_MAX).skip(self.reads.len()) {
+            let (own, room) = (objects.clone(), buffer.take(name.len));
+            let download = async move { own.download(name, room).await };
+            self.reads.push_back((name, Task::spawn(&*objects.host, download)));
+        }
+        let Some((next, read)) = self.reads.front_mut() else {
+            return Ok(IndexStepResult::Unindexed(Progress::Idle));
+        };
+        let (next, Some(bytes)) = (*next, read.result(&*objects.host, wait_ms).await) else {
+            return Ok(IndexStepResult::Unindexed(Progress::Waiting));
+        };
+        self.reads.pop_front();
+        let segment = match async { objects.verify(next, bytes?).await }.await {
             Err(error) if error.is_of_object() => return Ok(IndexStepResult::Damaged(next, error)),
             segment => segment?,
         };
@@ -692,21 +808,22 @@ impl Indexer {
             let queues = catalog.queues.iter().map(|it| ((it.topic.clone(), it.queue), it.state));
             IndexBuilder::new(start, queues)
         });
-        let (log, file_size) = (log.clone(), store.commit_log_file_size());
+        let (log, catalog, file_size) =
+            (log.clone(), catalog.clone(), store.commit_log_file_size());
         let (sizes, topic_changes) = (options.sizes, options.topic_changes);
         let add = move || {
             builder.add(&segment, topic_changes);
             drop(segment);
-            Ok(if builder.is_full(file_size, sizes) {
-                let own = builder.segments().to_vec();
-                let head =
-                    ObjectHeader { reserve_ms: log.source.longest_reserve_ms(), ..log.head(None) };
-                Self { builder: None, unsent: Some((builder.finish(head, sizes), own)) }
-            } else {
-                Self { builder: Some(builder), unsent: None }
-            })
+            if !builder.is_full(file_size, sizes) {
+                return Ok((Some(builder), None));
+            }
+            let (own, links) = (builder.segments().to_vec(), catalog.indexes.next_links());
+            let reserve_ms = log.source.longest_reserve_ms();
+            // Without `copied`, an index that is made again gets the same name.
+            let head = ObjectHeader { reserve_ms, links, copied: 0, ..log.head() };
+            Ok((None, Some((builder.finish(head, sizes), own))))
         };
-        *self = blocking(&*objects.host, add).await?;
-        Ok(IndexStepResult::Segment)
+        (self.builder, self.unsent) = blocking(&*objects.host, add).await?;
+        Ok(IndexStepResult::Unindexed(Progress::Advanced))
     }
 }

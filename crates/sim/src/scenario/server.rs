@@ -142,6 +142,13 @@ impl Server {
         restored.map_err(|error| format!("{error:#}"))
     }
 
+    /// Runs `skua backup restore` on what the disk has. Returns what the store lacks.
+    pub fn restore_here(&self, skips_damage: bool) -> Result<Vec<String>, String> {
+        let machine = self.machine.clone();
+        let restore = async move { machine.restore_with_losses(None, None, skips_damage).await };
+        self.sim.block_on(restore).map_err(|error| format!("{error:#}"))
+    }
+
     /// Cuts the power after this many calls of the disk, for `off_ms` milliseconds.
     pub fn cut_power_in(&self, calls: u64, off_ms: i64) {
         self.machine.crash_in(calls, CrashKind::Power, off_ms);

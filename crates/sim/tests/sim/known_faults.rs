@@ -36,18 +36,6 @@ const EVER: i64 = i64::MAX / 2;
 
 const KNOWN_FAULTS: &[KnownFault] = &[
     KnownFault {
-        name: "a slow link stops the backup",
-        seed: Some(10000000000041310),
-        anomalies: &[FailedCommand],
-        matches: |it| it.says("Degraded(Slow): the log is not copied"),
-    },
-    KnownFault {
-        name: "archived objects stop the backup",
-        seed: Some(6000000008949),
-        anomalies: &[FailedCommand],
-        matches: |it| it.says("Degraded(Archived): the log is not copied"),
-    },
-    KnownFault {
         name: "a drain waits for a group that keeps its own offsets",
         seed: Some(29099),
         anomalies: &[NoRecovery, FailedCommand],
@@ -89,30 +77,6 @@ const KNOWN_FAULTS: &[KnownFault] = &[
             it.says("Transaction")
                 && it.logged(0, EVER, "no producer of the group to ask")
                 && it.logged(0, EVER, "no producer has decided in transactionCheckMax rounds")
-        },
-    },
-    KnownFault {
-        name: "refused credentials of the bucket stop a start",
-        seed: Some(3000000000187),
-        anomalies: &[RefusedStart],
-        matches: |it| it.says("the object store refuses"),
-    },
-    KnownFault {
-        name: "a restore gives up at errors of the bucket",
-        seed: Some(1609),
-        anomalies: &[FailedCommand],
-        matches: |it| {
-            it.says("from a flaky bucket")
-                && (it.says("the object store") || it.says("does not end"))
-        },
-    },
-    KnownFault {
-        name: "one of several generations cannot be restored",
-        seed: Some(47080),
-        anomalies: &[FailedCommand],
-        matches: |it| {
-            let is_loss = |what: &EventKind| matches!(what, EventKind::PauseBegins { machine } if machine.starts_with('n'));
-            it.says("\"generation ") && it.says("cannot be restored") && it.has(EVER, 0, is_loss)
         },
     },
     KnownFault {

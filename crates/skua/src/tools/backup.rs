@@ -12,7 +12,7 @@ use skua_config::Settings;
 use skua_node::{Runtime, missing_in_backup, open_backup, restore_target, with_causes};
 use skua_protocol::Millis;
 use skua_remoting::ClientOptions;
-use skua_tiered::{Backup, BackupGeneration, TieredError};
+use skua_tiered::{Backup, BackupGeneration, RestoreStep, TieredError, ToolOptions};
 
 use crate::{clock, runtime};
 
@@ -28,9 +28,9 @@ pub(crate) enum BackupCommand {
     },
     /// Read every object, and plan restores. Exits with 1 if an object is missing or damaged, or if a
     /// restore would be refused
-    Verify(BrokerConfigArgs),
-    /// Make the store of a broker from the backup. Its folder must be empty. Exits with 1 if the store
-    /// is made, but lacks messages of its moment
+    Verify(VerifyArgs),
+    /// Make the store of a broker from the backup. Its folder must be empty, or have a restore that has
+    /// failed. Exits with 1 if the store is made, but lacks messages of its moment
     Restore(RestoreArgs),
 }
 
@@ -39,6 +39,26 @@ pub(crate) struct BrokerConfigArgs {
     /// The broker's configuration file, which has tieredStoreUrl and the names of cluster and broker
     #[arg(short = 'c', long = "configFile", value_name = "FILE")]
     config: PathBuf,
+    /// Repeat a call to the object store for this long if it fails
+    #[arg(long, value_name = "SECONDS", default_value_t = (ToolOptions::default().retry_ms / 1000) as u32)]
+    retry_seconds: u32,
+    /// Download this many objects at a time. Each needs up to 32 MiB of memory
+    #[arg(long, value_name = "N", default_value_t = ToolOptions::default().parallel as u8,
+          value_parser = clap::value_parser!(u8).range(1..))]
+    parallel: u8,
+}
+
+#[derive(clap::Args)]
+pub(crate) struct VerifyArgs {
+    #[command(flatten)]
+    broker: BrokerConfigArgs,
+    /// Leave out the log files that were full before this time: "YYYY-MM-DD HH:MM:SS", or milliseconds
+    /// since 1970
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    from: Option<Millis>,
+    /// Leave out the log files that were begun after this time
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    to: Option<Millis>,
 }
 
 #[derive(clap::Args)]
@@ -52,6 +72,9 @@ pub(crate) struct RestoreArgs {
     /// A number from `skua backup list` [default: the generation that was in use at that time]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     generation: Option<u32>,
+    /// Leave out a part of the log if one of its objects is missing or damaged, and say what is lost
+    #[arg(long)]
+    skip_damaged: bool,
 }
 
 fn parse_time(text: &str) -> Result<Millis, String> {
@@ -61,10 +84,14 @@ fn parse_time(text: &str) -> Result<Millis, String> {
 
 impl BackupCommand {
     pub(crate) fn config_file(&self) -> &PathBuf {
+        &self.broker().config
+    }
+
+    fn broker(&self) -> &BrokerConfigArgs {
         match self {
             Self::List { broker, .. }
-            | Self::Verify(broker)
-            | Self::Restore(RestoreArgs { broker, .. }) => &broker.config,
+            | Self::Verify(VerifyArgs { broker, .. })
+            | Self::Restore(RestoreArgs { broker, .. }) => broker,
         }
     }
 }
@@ -73,7 +100,12 @@ impl BackupCommand {
 pub(crate) fn run(what: &BackupCommand, settings: anyhow::Result<Settings>) -> ExitCode {
     let work = async {
         let (settings, runtime) = (settings?, runtime::of_tool(ClientOptions::default()));
-        let backup = open_backup(&runtime, &settings).await?;
+        let options = ToolOptions {
+            retry_ms: i64::from(what.broker().retry_seconds) * 1000,
+            on_retry: |error| drop(writeln!(std::io::stderr(), "{error}. The call is repeated")),
+            parallel: what.broker().parallel.into(),
+        };
+        let backup = open_backup(&runtime, &settings, options).await?;
         let names = &settings.broker;
         anyhow::ensure!(
             !backup.generations().is_empty() || matches!(what, BackupCommand::List { .. }),
@@ -84,7 +116,7 @@ pub(crate) fn run(what: &BackupCommand, settings: anyhow::Result<Settings>) -> E
         );
         match what {
             BackupCommand::List { json, .. } => list(&backup, *json).await,
-            BackupCommand::Verify(_) => verify(&backup).await,
+            BackupCommand::Verify(args) => verify(&backup, args).await,
             BackupCommand::Restore(args) => restore(&backup, args, &runtime, &settings).await,
         }
     };
@@ -105,8 +137,7 @@ async fn list(backup: &Backup, as_json: bool) -> anyhow::Result<ExitCode> {
         tell!("{}", json!({ "generations": Vec::from_iter(rows.iter().map(GenerationRow::json)) }));
         return Ok(ExitCode::SUCCESS);
     }
-    let head =
-        ["GENERATION", "OLDEST MOMENT", "NEWEST MOMENT", "OFFSETS", "OBJECTS", "SIZE", "WRITER"];
+    let head = ["GENERATION", "OLDEST MOMENT", "NEWEST MOMENT", "OFFSETS", "LOG", "WRITER"];
     skua_admin::say(&table(head, rows.iter().map(GenerationRow::cells)));
     rows.iter().filter_map(|row| row.oldest.as_ref().err()).for_each(|error| tell!("{error}"));
     Ok(ExitCode::SUCCESS)
@@ -129,12 +160,12 @@ impl GenerationRow<'_> {
         let (it, [first, last]) = (self.generation, self.moments().map(|time| Some(time?.0)));
         json!({
             "generation": self.number, "from": it.from().0, "to": it.to().0, "writer": it.writer,
-            "firstStored": first, "lastStored": last, "objects": it.objects(), "bytes": it.bytes(),
+            "firstStored": first, "lastStored": last,
             "error": self.oldest.as_ref().err().map(ToString::to_string),
         })
     }
 
-    fn cells(&self) -> [String; 7] {
+    fn cells(&self) -> [String; 6] {
         let it = self.generation;
         let [first, last] = self.moments().map(|time| time.map_or_else(|| "-".into(), with_millis));
         [
@@ -142,20 +173,24 @@ impl GenerationRow<'_> {
             first,
             last,
             format!("{}..{}", it.from().0, it.to().0),
-            it.objects().to_string(),
-            bytes(it.bytes() as f64),
+            bytes((it.to().0 - it.from().0) as f64),
             it.writer.clone(),
         ]
     }
 }
 
-async fn verify(backup: &Backup) -> anyhow::Result<ExitCode> {
-    let faults = backup.verify(progress_bar("verified")).await?;
+async fn verify(
+    backup: &Backup,
+    &VerifyArgs { from, to, .. }: &VerifyArgs,
+) -> anyhow::Result<ExitCode> {
+    let times = from.unwrap_or(Millis(i64::MIN))..=to.unwrap_or(Millis(i64::MAX));
+    anyhow::ensure!(!times.is_empty(), "--from is after --to");
+    let faults = backup.verify(times, progress_bar("verified")).await?;
     faults.iter().for_each(|fault| tell!("{fault}"));
     if !faults.is_empty() {
         return Ok(ExitCode::from(1));
     }
-    tell!("all objects are intact");
+    tell!("all objects {}are intact", if from.or(to).is_some() { "of that time " } else { "" });
     Ok(ExitCode::SUCCESS)
 }
 
@@ -168,7 +203,18 @@ async fn restore(
     let (generation, count) =
         (args.generation.map(|it| it as usize - 1), backup.generations().len());
     anyhow::ensure!(generation < Some(count), "the backup has only the generations 1 to {count}");
-    let plan = backup.plan(generation, args.time).await?;
+    let advise = |error: TieredError| match error {
+        TieredError::Missing(_) | TieredError::Damaged(_) | TieredError::Archived(_)
+            if !args.skip_damaged =>
+        {
+            anyhow::anyhow!("{error}. Put the object back, or add --skip-damaged")
+        }
+        TieredError::Failed(_) | TieredError::Refused(_) => {
+            anyhow::anyhow!("{error}. The same command goes on with what it has downloaded")
+        }
+        error => error.into(),
+    };
+    let mut plan = backup.plan(generation, args.time, args.skip_damaged).await.map_err(advise)?;
     tell!(
         "restores generation {} of {count} up to {}: {} of the commit log, from physical offset {} to {}",
         plan.generation + 1,
@@ -178,12 +224,22 @@ async fn restore(
         plan.to.0
     );
     let root = &settings.store.store_path_root_dir;
-    let restored =
-        backup.restore(&plan, restore_target(runtime, settings)?, progress_bar("restored"));
-    restored.await.with_context(|| format!("{root} is not restored"))?;
+    let (mut downloaded, mut restored) = (progress_bar("downloaded"), progress_bar("restored"));
+    let progress = |step, done, all| match step {
+        RestoreStep::Download => downloaded(done, all),
+        RestoreStep::Write => restored(done, all),
+    };
+    let result = backup.restore(&mut plan, restore_target(runtime, settings)?, progress).await;
+    result.map_err(advise).with_context(|| format!("{root} is not restored"))?;
     missing_in_backup(settings).into_iter().for_each(|warning| tell!("{warning}"));
     if let Some(time) = plan.expired_until {
         tell!("the messages up to {} have expired, and are not restored", with_millis(time));
+    }
+    if let Some(offset) = plan.unchecked_until {
+        tell!(
+            "only `skua backup verify` looks for all objects before physical offset {}",
+            offset.0
+        );
     }
     if plan.may_lack_end {
         tell!(

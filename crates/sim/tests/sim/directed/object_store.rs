@@ -24,6 +24,11 @@ fn keys(more: &str) -> String {
     format!("{COPIES} {ZERO_RETENTION_CONF} {more}")
 }
 
+/// The messages of these tests have equal bytes, so their objects would shrink to nothing.
+fn uncompressed() -> ObjectSizes {
+    ObjectSizes { compressed_from: usize::MAX, ..ObjectSizes::default() }
+}
+
 fn state(broker: &Server) -> TieredState {
     broker.inside().broker.tiered_state().expect("it has an object store")
 }
@@ -205,7 +210,7 @@ fn each_read_has_the_same_answer_with_and_without_the_object_store() {
 #[test]
 fn a_rare_topic_is_read_without_the_others() {
     scenario(|sim| {
-        sim.object_stores().sizes.set(Some(ObjectSizes { page: 8192, ..ObjectSizes::default() }));
+        sim.object_stores().sizes.set(Some(ObjectSizes { page: 8192, ..uncompressed() }));
         let broker = sim.broker(&keys(""));
         for _ in 0..8 {
             broker.send_many("busy", 99, 1000);
@@ -381,18 +386,11 @@ fn a_missing_or_damaged_object_is_named_and_never_served() {
             let path = bucket.paths(kind).remove(0);
             let right = bucket.objects.borrow_mut().remove(&path).expect("it is listed");
             if is_damaged {
-                let wrong = Vec::from_iter(
-                    right.0.iter().map(|byte| if *byte == b's' { b't' } else { *byte }),
-                );
+                let wrong = Vec::from_iter(right.0.iter().map(|byte| !byte));
                 bucket.objects.borrow_mut().insert(path.clone(), (wrong.into(), right.1));
             }
             broker.start();
-            // Without its index, nobody knows more of the object than where it ends.
-            let name = if kind == ".index" && !is_damaged {
-                LOG_FILE_BYTES.to_string()
-            } else {
-                path.clone()
-            };
+            let name = path.clone();
             let answer = broker.call(pull(TOPIC, 0, 0));
             assert!(
                 answer.code == 1 && answer.remark.as_ref().is_some_and(|it| it.contains(&name)),
@@ -441,8 +439,12 @@ fn a_start_without_the_right_object_store_skips_nothing() {
         move_out(sim, &broker, &[]);
         broker.stop();
         bucket.health.set(BucketHealth::Refuses);
-        broker.launch();
-        assert!(broker.refusal().contains("SignatureDoesNotMatch"));
+        broker.start();
+        broker.send_many(TOPIC, 1, 10);
+        broker.must(pull(TOPIC, 0, 5));
+        let remark = broker.call(pull(TOPIC, 0, 0)).remark.expect("a reason");
+        assert!(remark.contains("SignatureDoesNotMatch") && state(&broker).error.is_some());
+        broker.kill();
         bucket.health.set(BucketHealth::Good);
         broker.set("tieredStoreUrl=");
         broker.launch();
@@ -574,12 +576,12 @@ fn another_generation_keeps_its_own_objects_and_the_shared_ones_for_its_reserve_
 fn a_shorter_time_deletes_objects_only_after_days() {
     let year = format!("tieredStoreFileReservedTime={}", 365 * 24);
     for change in
-        ["deleted topic", "shorter reserve.time", "shorter key", "new key", "upgrade with a key"]
+        ["deleted topic", "shorter reserve.time", "shorter key", "new key", "lost times and a key"]
     {
         scenario(|sim| {
             let broker = sim.broker(&keys(match change {
                 "shorter key" => &year,
-                "new key" | "upgrade with a key" => "",
+                "new key" | "lost times and a key" => "",
                 _ => "tieredStoreFileReservedTime=1",
             }));
             let hours = if change.ends_with("key") { -1 } else { 365 * 24 };
@@ -590,7 +592,7 @@ fn a_shorter_time_deletes_objects_only_after_days() {
             sim.sleep(5000);
             // The days without a broker do not count.
             broker.stop();
-            if change.starts_with("upgrade") {
+            if change.starts_with("lost") {
                 let bucket = sim.object_stores().at(URL);
                 bucket.objects.borrow_mut().retain(|path, _| !path.ends_with(".keep"));
             }
@@ -637,7 +639,8 @@ fn a_restore_brings_the_old_messages_of_a_deleted_topic_back_or_names_their_loss
             broker.stop();
             let restored = broker.restore_backup(Some(before));
             if days_later == 5 {
-                return assert!(restored.expect_err("too late").contains("have expired since"));
+                let loss = restored.expect_err("too late");
+                return assert!(loss.contains("have expired since"), "{loss}");
             }
             restored.expect("restored");
             broker.start();
@@ -914,16 +917,262 @@ fn a_restart_ends_the_report_of_another_master_that_has_stopped() {
     });
 }
 
+/// The calls to the bucket during some work, and the objects that they list.
+fn cost(sim: &Scenario, work: impl FnOnce()) -> [usize; 2] {
+    let bucket = sim.object_stores().at(URL);
+    let before = [bucket.calls.get(), bucket.listed.get()];
+    work();
+    [bucket.calls.get() - before[0], bucket.listed.get() - before[1]]
+}
+
+/// Starts a broker with about 300 indexes, so that their links have three levels. Each second one has a
+/// message of [`TOPIC`]. Returns the moments after these.
+fn with_long_history(sim: &Scenario) -> (Server, Vec<Millis>) {
+    sim.object_stores().sizes.set(Some(ObjectSizes { segments: 1, ..ObjectSizes::default() }));
+    let broker = sim.broker(&keys(""));
+    let send = |_| {
+        broker.send_many(TOPIC, 1, 10);
+        let moment = moment(sim);
+        broker.send_many("filler", 6, LOG_FILE_BYTES as usize / 4);
+        moment
+    };
+    let moments = (0..150).map(send).collect();
+    move_out(sim, &broker, &[]);
+    sim.sleep(10_000);
+    (broker, moments)
+}
+
 #[test]
-fn a_running_broker_does_not_list_the_indexes_of_deleted_files() {
+fn no_start_read_or_restore_lists_the_history() {
+    scenario(|sim| {
+        let ((broker, moments), bucket) = (with_long_history(sim), sim.object_stores().at(URL));
+        assert!(bucket.paths(".index").len() > 256 && bucket.paths(".tip").len() == 1);
+        let [calls, listed] = cost(sim, || {
+            broker.crash();
+            assert_eq!(broker.min_offset(TOPIC), Some(0));
+            broker
+                .must(request(Code::GetEarliestMsgStoreTime, &format!("topic={TOPIC} queueId=0")));
+            sim.sleep(1000);
+        });
+        assert!(calls < 100 && listed < 50, "a start has made {calls} calls, for {listed} names");
+        assert_eq!(broker.bodies(TOPIC).len(), 150);
+        broker.stop();
+        for count in [140, 3] {
+            let restore = || broker.restore_backup(Some(moments[count - 1])).expect("restored");
+            let [calls, _] = cost(sim, restore);
+            assert!(calls < 150, "a restore has made {calls} calls");
+            broker.start();
+            assert_eq!(broker.bodies(TOPIC).len(), count);
+            broker.kill();
+        }
+    });
+}
+
+#[test]
+fn a_lost_index_hides_only_its_own_messages() {
+    scenario(|sim| {
+        let ((broker, _), bucket) = (with_long_history(sim), sim.object_stores().at(URL));
+        broker.stop();
+        let indexes = bucket.paths(".index");
+        let lost = [0, 1, 2, 16, 100, 128, 256].map(|nth| indexes[nth].clone());
+        bucket.objects.borrow_mut().retain(|path, _| !lost.contains(path));
+        broker.start();
+        let mut failures = 0;
+        for offset in 0..150 {
+            let answer = broker.call(pull(TOPIC, 0, offset));
+            let found = Message::decode_all(&answer.body).expect("records");
+            match answer.remark.filter(|_| found.is_empty()) {
+                Some(remark) => assert!(lost.iter().any(|it| remark.contains(it)), "{remark}"),
+                None => assert_eq!(found[0].queue_offset, offset as i64),
+            }
+            failures += usize::from(found.is_empty());
+        }
+        assert!((2..=lost.len()).contains(&failures), "{failures} reads have failed");
+        let faults = broker.verify_backup().1.concat();
+        assert!(lost.iter().all(|it| faults.contains(it)), "{faults}");
+    });
+}
+
+#[test]
+fn a_generation_that_has_branched_off_long_ago_is_still_found() {
     scenario(|sim| {
         let (broker, bucket) = (sim.broker(&keys("")), sim.object_stores().at(URL));
-        (0..20).for_each(|_| move_out(sim, &broker, &[]));
-        sim.sleep(10_000);
-        bucket.longest_listing.set(0);
-        sim.sleep(10_000);
-        let (listed, all) = (bucket.longest_listing.get(), bucket.paths(".index").len());
-        assert!(listed < all / 2, "{listed} of {all}");
+        move_out(sim, &broker, &[]);
+        broker.send_many(TOPIC, 1, 10);
+        let moment = moment(sim);
+        broker.send_many(TOPIC, 2, 10);
+        broker.stop();
+        broker.restore_backup(Some(moment)).expect("restored");
+        broker.start();
+        (0..4).for_each(|_| move_out(sim, &broker, &[]));
+        sim.sleep(20_000);
+        broker.stop();
+        assert_eq!((broker.verify_backup(), bucket.paths(".tip").len()), ((2, vec![]), 2));
+        broker.restore_generation(Some(0), None).expect("restored");
+        broker.start();
+        assert_eq!(broker.bodies(TOPIC).len(), 3);
+    });
+}
+
+#[test]
+fn a_backup_is_restored_without_its_tips() {
+    scenario(|sim| {
+        let (broker, bucket) = (sim.broker(&keys("")), sim.object_stores().at(URL));
+        broker.send_many(TOPIC, 5, 10);
+        move_out(sim, &broker, &[]);
+        broker.stop();
+        bucket.objects.borrow_mut().retain(|path, _| !path.ends_with(".tip"));
+        broker.restore_backup(None).expect("restored");
+        broker.start();
+        assert_eq!((broker.bodies(TOPIC).len(), broker.verify_backup()), (5, (1, vec![])));
+    });
+}
+
+#[test]
+fn the_copy_and_the_readers_do_not_wait_for_one_call_after_the_other() {
+    scenario(|sim| {
+        let sizes = ObjectSizes { segment: 10_000, page: 2000, ..uncompressed() };
+        sim.object_stores().sizes.set(Some(sizes));
+        let (broker, bucket) = (sim.broker(&keys("")), sim.object_stores().at(URL));
+        bucket.health.set(BucketHealth::Down);
+        for _ in 0..12 {
+            broker.send_many("rare", 1, 10);
+            broker.send_many(TOPIC, 9, 1000);
+        }
+        bucket.health.set(BucketHealth::Good);
+        bucket.latency_ms.set(1000);
+        // Each check of the bucket would take some seconds.
+        sim.until("a segment", || !bucket.paths(".segment").is_empty());
+        sim.sleep(100);
+        assert!(bucket.paths(".segment").len() >= 3);
+        bucket.latency_ms.set(0);
+        move_out(sim, &broker, &[]);
+        for (topic, count, calls_in_turn) in [("rare", 12, 4), (TOPIC, 108, 12)] {
+            broker.crash();
+            assert_eq!(broker.min_offset(topic), Some(0));
+            bucket.latency_ms.set(1000);
+            let began = sim.now();
+            assert_eq!(broker.bodies(topic).len(), count);
+            assert!(sim.now().since(began) < calls_in_turn * 1000, "{}", sim.now().since(began));
+            bucket.latency_ms.set(0);
+        }
+    });
+}
+
+#[test]
+fn a_put_on_a_slow_link_takes_as_long_as_it_needs() {
+    scenario(|sim| {
+        sim.object_stores().sizes.set(Some(uncompressed()));
+        let broker = sim.broker(&keys(""));
+        sim.object_stores().at(URL).health.set(BucketHealth::Slow);
+        broker.send_many(TOPIC, 4, 30_000);
+        broker.send_many(TOPIC, 1, 30_000);
+        sim.within(40_000, "the copy", || {
+            assert_eq!(state(&broker).error, None);
+            state(&broker).behind_bytes == Some(0)
+        });
+    });
+}
+
+#[test]
+fn the_copy_goes_on_although_all_older_objects_are_archived() {
+    scenario(|sim| {
+        let (broker, bucket) = (sim.broker(&keys("")), sim.object_stores().at(URL));
+        broker.send_many(TOPIC, 5, 10);
+        move_out(sim, &broker, &[]);
+        broker.stop();
+        set_clocks(sim, &[&broker], DAY);
+        bucket.health.set(BucketHealth::Archived);
+        broker.start();
+        broker.send_many("filler", 14, 30_000);
+        wait_copied(sim, &broker);
+        let remark = broker.call(pull(TOPIC, 0, 0)).remark.expect("a reason");
+        assert!(remark.contains("is archived"), "{remark}");
+        bucket.health.set(BucketHealth::Good);
+        sim.sleep(2000);
+        assert_eq!((broker.bodies(TOPIC).len(), broker.verify_backup()), (5, (1, vec![])));
+    });
+}
+
+/// Loses a broker whose restore needs all its files, because a timer waits in the first one.
+fn lose_broker_with_timer(sim: &Scenario) -> Server {
+    sim.object_stores().sizes.set(Some(ObjectSizes { segment: 40_000, ..uncompressed() }));
+    let broker = sim.broker(COPIES);
+    broker.must(message("timers", 0, "waits", "TIMER_DELAY_MS=86400000"));
+    broker.send_many(TOPIC, 40, 30_000);
+    sim.sleep(5000);
+    wait_copied(sim, &broker);
+    broker.lose_store();
+    broker
+}
+
+#[test]
+fn a_restore_outlasts_an_outage_and_a_second_run_goes_on() {
+    scenario(|sim| {
+        let (broker, bucket) = (lose_broker_with_timer(sim), sim.object_stores().at(URL));
+        let bytes = |work: &dyn Fn()| {
+            let before = bucket.downloaded.get();
+            work();
+            bucket.downloaded.get() - before
+        };
+        let restore = || assert_eq!(broker.restore_here(false), Ok(vec![]));
+        let mut all = 0;
+        let [calls, _] = cost(sim, || all = bytes(&restore));
+        broker.lose_store();
+        bucket.fails_at.set(Some((bucket.calls.get() + calls - 5, BucketHealth::Refuses)));
+        broker.restore_here(false).expect_err("the credentials are revoked");
+        bucket.health.set(BucketHealth::Down);
+        let (world, own) = (sim.world().clone(), bucket.clone());
+        sim.spawn(async move {
+            world.sleep(45_000).await;
+            own.health.set(BucketHealth::ReadOnly);
+        });
+        assert!(bytes(&restore) < all * 2 / 3);
+        broker.start();
+        assert_eq!(broker.bodies(TOPIC).len(), 40);
+    });
+}
+
+#[test]
+fn a_restore_goes_around_a_lost_object_only_if_it_is_told_to() {
+    for (nth, is_damaged, loss) in
+        [(5, true, "begins at"), (5, false, "begins at"), (37, true, "ends at")]
+    {
+        scenario(|sim| {
+            let (broker, bucket) = (lose_broker_with_timer(sim), sim.object_stores().at(URL));
+            let path = bucket.paths(".segment").remove(nth);
+            let (content, time) = bucket.objects.borrow_mut().remove(&path).expect("it is listed");
+            if is_damaged {
+                let mut wrong = content.to_vec();
+                wrong[content.len() / 2] ^= 1;
+                bucket.objects.borrow_mut().insert(path.clone(), (wrong.into(), time));
+            }
+            assert!(broker.restore_here(false).expect_err("it needs that object").contains(&path));
+            let losses = broker.restore_here(true).expect("restored").concat();
+            assert!(losses.contains(&path) && losses.contains(loss), "{losses}");
+            broker.start();
+            let end = broker.max_offset(TOPIC).expect("a queue");
+            assert!(end > 30 && (end == 40) == (loss == "begins at"), "{end}");
+            broker.must(pull(TOPIC, 0, 0));
+        });
+    }
+}
+
+#[test]
+fn a_restore_names_a_lost_object_after_the_last_index() {
+    scenario(|sim| {
+        sim.object_stores().sizes.set(Some(ObjectSizes::default()));
+        let (broker, bucket) = (sim.broker(COPIES), sim.object_stores().at(URL));
+        for _ in 0..3 {
+            broker.send_many(TOPIC, 1, 10);
+            wait_copied(sim, &broker);
+        }
+        broker.kill();
+        let lost = bucket.paths(".tail").into_iter().rev().nth(1).expect("three tails");
+        bucket.objects.borrow_mut().remove(&lost);
+        assert!(
+            broker.restore_backup(None).expect_err("it lacks messages").contains("are missing")
+        );
     });
 }
 

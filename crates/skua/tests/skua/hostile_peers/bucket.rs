@@ -15,8 +15,9 @@ use skua_protocol::{Millis, QueueId, QueueOffset};
 use skua_store::disk::SimDisk;
 use skua_store::{Disk, KeyKind, KeyQuery, Store};
 use skua_tiered::{
-    Backup, Bucket, BucketError, ListedObject, ObjectSizes, PendingRead, RestoreTarget,
-    TieredError, TieredOptions, TieredRuntime, TieredStore, UploadSource, UploadWorker,
+    Backup, Bucket, BucketError, ListedObject, ListedPage, ObjectSizes, PendingRead, RestoreTarget,
+    TieredError, TieredOptions, TieredRuntime, TieredStore, ToolOptions, UploadSource,
+    UploadWorker,
 };
 
 use super::{START, edit, record, store_options};
@@ -91,7 +92,7 @@ impl Bucket for World {
         Box::pin(ready(found.ok_or_else(|| BucketError::NotFound(path.to_owned()))))
     }
 
-    fn list(&self, folder: &str, names: Range<String>) -> Answer<Vec<ListedObject>> {
+    fn list(&self, folder: &str, names: Range<String>) -> Answer<ListedPage> {
         let objects = lock(&self.objects);
         let listed = objects.iter().filter_map(|(path, object)| {
             let name = path.strip_prefix(folder)?.strip_prefix('/')?.to_owned();
@@ -101,7 +102,7 @@ impl Bucket for World {
                 modified: START,
             })
         });
-        Box::pin(ready(Ok(listed.collect())))
+        Box::pin(ready(Ok(ListedPage { objects: listed.collect(), has_more: false })))
     }
 
     fn delete(&self, path: &str) -> Answer<()> {
@@ -133,7 +134,12 @@ async fn start_broker(world: &Arc<World>, disk: SimDisk) -> Option<(Arc<Store>, 
         writer: "broker:1".to_owned(),
         copy_ms: 1000,
         keep_ms: None,
-        sizes: ObjectSizes { segment: 2048, page: 1024, ..ObjectSizes::default() },
+        sizes: ObjectSizes {
+            segment: 2048,
+            page: 1024,
+            compressed_from: 1000,
+            ..ObjectSizes::default()
+        },
         topic_changes: |_| Vec::new(),
     };
     let root = (&disk, Path::new("/store"));
@@ -168,13 +174,13 @@ fn seal_pages(head: &mut [u8], mut pages: &[u8]) -> Option<()> {
         Some(head.get(at..at + len)?.iter().fold(0, |sum, byte| (sum << 8) | usize::from(*byte)))
     };
     let after_text = |head: &[u8], at| Some(at + 2 + number(head, at, 2)?);
-    let count_at = after_text(head, 1)? + 32;
-    let mut at =
-        (0..number(head, count_at, 4)?).try_fold(count_at + 4, |at, _| after_text(head, at))?;
+    let at = after_text(head, 1)? + 40;
+    let at = (0..number(head, at, 4)?).try_fold(at + 4, |at, _| after_text(head, at))?;
+    let mut at = (0..number(head, at, 4)?).try_fold(at + 4, |at, _| after_text(head, at + 4))?;
     loop {
-        let page = pages.split_off(..number(head, at + 1, 4)?)?;
-        head.get_mut(at + 5..at + 9)?.copy_from_slice(&crc32fast::hash(page).to_be_bytes());
-        at = after_text(head, at + 9)? + 28;
+        let page = pages.split_off(..number(head, at + 5, 4)?)?;
+        head.get_mut(at + 13..at + 17)?.copy_from_slice(&crc32fast::hash(page).to_be_bytes());
+        at = after_text(head, at + 17)? + 28;
     }
 }
 
@@ -209,12 +215,14 @@ fn edited_objects(edits: &[u8]) -> Objects {
 }
 
 async fn restore(world: &Arc<World>) -> Result<bool, TieredError> {
-    let backup = Backup::open(world.clone(), world.clone(), FOLDER, |_| None).await?;
-    let damage = backup.verify(|_, _| ()).await;
-    let _ = backup.plan(None, Some(START.plus(30))).await;
+    let backup =
+        Backup::open((world.clone(), world.clone()), FOLDER, |_| None, ToolOptions::default())
+            .await?;
+    let damage = backup.verify(Millis(0)..=Millis(i64::MAX), |_, _| ()).await;
+    let _ = backup.plan(None, Some(START.plus(30)), false).await;
     let disk = Arc::new(SimDisk::new(0));
     let target = RestoreTarget { options: store_options(), disk, topic_changes: |_| Vec::new() };
-    backup.restore(&backup.plan(None, None).await?, target, |_, _| ()).await?;
+    backup.restore(&mut backup.plan(None, None, true).await?, target, |_, _, _| ()).await?;
     Ok(damage?.is_empty())
 }
 
