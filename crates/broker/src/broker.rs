@@ -17,7 +17,7 @@ pub(crate) mod metrics;
 mod options;
 mod owners;
 mod queues;
-mod registering;
+pub(crate) mod registering;
 pub(crate) mod replication;
 mod revive;
 mod role_change;

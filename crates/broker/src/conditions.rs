@@ -10,6 +10,7 @@ use skua_protocol::{Millis, QueueId, names};
 use crate::broker::Broker;
 use crate::broker::messages::MessageReader;
 use crate::client::ConsumerGroup;
+use crate::error::RequestError;
 use crate::topic_table::Topic;
 use crate::topic_table::attributes::{
     HANDLED_OFFSET_ATTRIBUTE, HANDLED_RESENT_ATTRIBUTE, HANDLED_TIME_ATTRIBUTE, MESSAGE_TYPE,
@@ -32,9 +33,14 @@ impl Broker {
             reasons.push(format!("replication stands still: {error}"));
         }
         reasons.extend(self.tables.unknown_format().map(|it| it.to_string()));
-        if self.lacks_lease() {
-            reasons.push("messages are refused: no controller answers".to_owned());
-        }
+        reasons.extend(self.check_lease().err().filter(|_| self.is_master()).map(
+            |error| match error {
+                RequestError::NoLease(_) => {
+                    "messages are refused: no controller answers".to_owned()
+                }
+                error => format!("messages are refused: {error}"),
+            },
+        ));
         reasons
     }
 

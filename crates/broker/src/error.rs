@@ -202,6 +202,12 @@ pub(crate) enum RequestError {
     )]
     NoLease(i64),
 
+    #[error(
+        "service not available now: this master has not brought its object store up to date for {0} ms \
+         (siteMaxBehindMillis), so a restore may have replaced it"
+    )]
+    BackupBehind(i64),
+
     /// Java's text, followed by the numbers.
     #[error("in-sync replicas not enough: {there} copies, minInSyncReplicas={least}")]
     NotEnoughReplicas { there: i32, least: i32 },

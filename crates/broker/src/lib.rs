@@ -75,6 +75,7 @@ pub use broker::metadata_log::COMMIT_TIMEOUT_MS;
 pub use broker::metrics::{
     BrokerMetrics, ConsumerLag, LAG_SERIES_MAX, MessagesIn, MessagesOut, TopicMetric,
 };
+pub use broker::registering::REGISTERED_EPOCH_BITS;
 pub use broker::slave::SlaveLinkStatus;
 pub use broker::{Broker, BrokerOptions};
 pub use clock::Sleep;

@@ -9,6 +9,7 @@
 mod acting;
 mod controller;
 mod deletion_notices;
+mod drill;
 mod elector;
 mod java_slaves;
 mod last_run;
@@ -35,6 +36,7 @@ mod text;
 mod tiered;
 
 pub use controller::{ControllerMetrics, ControllerNode, ControllerService, OperationMetrics};
+pub use drill::{DrillReport, drill};
 pub use elector::raft::peers::{controller_options, group_options};
 pub use elector::raft::{RaftAdmin, RestartRequired};
 pub use java_slaves::JavaSlaves;

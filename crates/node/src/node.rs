@@ -373,12 +373,20 @@ impl BrokerNode {
     }
 
     /// Returns when the process must restart, because the store must be replaced or truncated. A replaced
-    /// master also restarts, and that start fails with the reason.
+    /// master or a fenced broker also restarts, and that start fails with the reason.
     pub async fn wants_restart(&self) {
-        match (&self.replication, &self.raft) {
-            (Some(replication), _) => replication.wants_restart().await,
-            (None, Some(raft)) => raft.wants_restart().await,
-            (None, None) => std::future::pending().await,
+        let of_store = async {
+            match (&self.replication, &self.raft) {
+                (Some(replication), _) => replication.wants_restart().await,
+                (None, Some(raft)) => raft.wants_restart().await,
+                (None, None) => std::future::pending().await,
+            }
+        };
+        match &self.copying {
+            Some(copying) => {
+                tokio::select! { biased; () = of_store => {}, () = copying.fenced() => {} }
+            }
+            None => of_store.await,
         }
         // The broker is back at once, and copies nothing until then.
         self.role.skip_late_requests();

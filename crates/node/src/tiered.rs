@@ -83,14 +83,16 @@ pub async fn open_backup(
     anyhow::ensure!(!url.is_empty(), "the configuration has no tieredStoreUrl");
     let bucket = runtime.network().bucket(url).with_context(|| cannot_use(settings))?;
     let host = Arc::new(TieredRuntimeAdapter(runtime.clone()));
-    let backup = Backup::open((bucket, host), &folder(settings), snapshot_position, options).await;
+    let backup =
+        Backup::open((bucket, host), (url, &folder(settings)), snapshot_position, options).await;
     backup.with_context(|| cannot_use(settings))
 }
 
 /// The store that a restore makes for the broker in `settings`.
 pub fn restore_target(runtime: &Runtime, settings: &Settings) -> anyhow::Result<RestoreTarget> {
     let (options, disk) = (runtime.store_options(settings)?, runtime.disk().clone());
-    Ok(RestoreTarget { options, disk, topic_changes })
+    let lease_ms = settings.store.site_max_behind_millis.into();
+    Ok(RestoreTarget { options, disk, topic_changes, is_read_only: false, lease_ms })
 }
 
 /// Opens the object store of a broker, if it has one. The store's threads must not run yet.
@@ -102,6 +104,13 @@ pub(crate) async fn open(
 ) -> anyhow::Result<Option<Arc<TieredStore>>> {
     let (keys, disk) = (&settings.store, runtime.disk());
     let root = Path::new(&keys.store_path_root_dir);
+    let (behind_ms, copy_ms) =
+        (i64::from(keys.site_max_behind_millis), keys.tiered_store_copy_millis.into());
+    anyhow::ensure!(
+        behind_ms == 0 || !keys.tiered_store_url.is_empty() && behind_ms >= 2 * copy_ms,
+        "siteMaxBehindMillis={behind_ms} needs a tieredStoreUrl, and must be at least twice \
+         tieredStoreCopyMillis={copy_ms}"
+    );
     if keys.tiered_store_url.is_empty() {
         check_switched_off(disk, root, store)?;
         return Ok(None);
@@ -127,7 +136,8 @@ pub(crate) async fn open(
         url: keys.tiered_store_url.clone(),
         folder: folder(settings),
         writer: address.to_owned(),
-        copy_ms: keys.tiered_store_copy_millis.into(),
+        copy_ms,
+        behind_ms_max: Some(behind_ms).filter(|ms| *ms > 0),
         keep_ms: (hours > 0).then_some(hours * 3_600_000),
         sizes: runtime.system().size_objects(ObjectSizes { cache, ..ObjectSizes::default() }),
         topic_changes,
@@ -165,6 +175,11 @@ impl UploadTask {
         Self { tiered, task, stop }
     }
 
+    /// See [`TieredStore::fenced`].
+    pub(crate) async fn fenced(&self) {
+        self.tiered.fenced().await;
+    }
+
     /// Copies the rest of the log. Fails if the object store does not have it in time.
     pub(crate) async fn finish(self, runtime: &Runtime, store: &Arc<Store>) -> anyhow::Result<()> {
         let own = store.clone();
@@ -180,6 +195,11 @@ impl UploadTask {
         self.tiered.check_copied(end).context(
             "the broker has stopped, but its backup is not complete. Keep its store, and start it again \
              or let another master copy the rest",
-        )
+        )?;
+        let tiered = self.tiered;
+        if let Ok(Err(error)) = runtime.spawn_blocking(move |_| tiered.note_final_copy()).await {
+            skua_coverage::warn!(%error, "`skua backup seal` will refuse this store");
+        }
+        Ok(())
     }
 }

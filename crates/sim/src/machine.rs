@@ -526,6 +526,13 @@ impl Machine {
         Ok(plan.losses.iter().map(ToString::to_string).collect())
     }
 
+    /// Does what `skua backup seal` does.
+    pub async fn seal_backup(&self) -> anyhow::Result<()> {
+        let (runtime, settings) = self.tool();
+        let backup = open_backup(&runtime, &settings, ToolOptions::default()).await?;
+        Ok(backup.seal(runtime.disk(), settings.store.store_path_root_dir.as_ref()).await?)
+    }
+
     /// Opens the store of a broker that does not run, without changing its log.
     pub(crate) fn open_store(&self) -> Store {
         let (runtime, settings) = self.tool();

@@ -2,19 +2,24 @@
 
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
+use std::path::Path;
 use std::sync::Arc;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use skua_protocol::Millis;
+use skua_store::Disk;
 
 use crate::bucket::{Bucket, TieredRuntime};
 use crate::cache::{ObjectCache, ObjectReader};
+use crate::claim::{Claim, ClaimFile, ClaimState, FolderClaims};
 use crate::error::{Result, TieredError, intact};
 use crate::generation::{BackupGeneration, FolderScan};
 use crate::name::{ObjectKind, ObjectName, ObjectsByEnd};
 use crate::objects::ObjectClient;
 use crate::options::{ObjectSizes, SnapshotPosition, ToolOptions};
+use crate::restore_plan::refuse;
 use crate::segment::point_at;
+use crate::tiered_store::MarkerFile;
 
 /// The most heads that a tool fetches at a time.
 pub(crate) const CONCURRENT_HEADS_MAX: usize = 16;
@@ -26,6 +31,8 @@ const FAULTS_MAX: usize = 1000;
 /// The generations of a broker name.
 pub struct Backup {
     pub(crate) objects: Arc<ObjectClient>,
+    /// The URL and the folder below it.
+    location: (String, String),
     cache: Arc<ObjectCache>,
     pub(crate) snapshot_position: SnapshotPosition,
     pub(crate) parallel: usize,
@@ -35,10 +42,10 @@ pub struct Backup {
 }
 
 impl Backup {
-    /// `folder` is `CLUSTER/BROKER`. This only reads, so a broker may be running.
+    /// `folder` is `CLUSTER/BROKER` below `url`. This only reads, so a broker may be running.
     pub async fn open(
         (bucket, host): (Arc<dyn Bucket>, Arc<dyn TieredRuntime>),
-        folder: &str,
+        (url, folder): (&str, &str),
         snapshot_position: SnapshotPosition,
         options: ToolOptions,
     ) -> Result<Self> {
@@ -46,12 +53,16 @@ impl Backup {
         let cache = Arc::new(ObjectCache::new(objects.clone(), ObjectSizes::default().cache));
         let FolderScan { generations: mut all, faults, .. } = FolderScan::run(&cache).await?;
         let (parallel, generations) = (options.parallel.max(1), Vec::new());
-        let mut backup = Self { objects, cache, snapshot_position, parallel, generations, faults };
+        let location = (url.to_owned(), folder.to_owned());
+        let mut backup =
+            Self { objects, location, cache, snapshot_position, parallel, generations, faults };
         all.sort_by_key(|it| (it.to(), it.indexes.end()));
         while let Some(mut next) = all.pop() {
             if !backup.has_all_of(&next).await? {
-                let head = intact(backup.reader().head(next.last_object()).await)?;
-                next.writer = head.map(|head| head.writer.clone()).unwrap_or_default();
+                if let Some(head) = intact(backup.reader().head(next.last_object()).await)? {
+                    next.writer.clone_from(&head.writer);
+                    (next.epoch, next.epoch_from) = (head.epoch, head.epoch_from);
+                }
                 backup.generations.push(next);
             }
         }
@@ -72,6 +83,49 @@ impl Backup {
 
     pub(crate) fn reader(&self) -> ObjectReader {
         self.cache.reader()
+    }
+
+    pub(crate) fn claim_file(&self, disk: &Arc<dyn Disk>, root: &Path) -> ClaimFile {
+        ClaimFile::new(disk, root, &self.location.0, &self.location.1)
+    }
+
+    /// The claim of a new epoch for a log that ends at `offset`.
+    pub(crate) async fn next_claim(&self, offset: u64) -> Result<Claim> {
+        // The claims may be lost.
+        let known = self.generations.iter().map(|it| it.epoch).max().unwrap_or(0);
+        Ok(FolderClaims::list(&self.objects).await?.next(known, offset, self.objects.host.now()))
+    }
+
+    /// Ends the epoch of a master that has stopped with its whole log copied. No store of that epoch starts
+    /// again, so a restore knows that it lacks nothing.
+    pub async fn seal(&self, disk: &Arc<dyn Disk>, root: &Path) -> Result<()> {
+        let end = MarkerFile::new(disk, root).final_copy()?;
+        let (Some(end), Some(_lock)) = (end, disk.lock(&root.join("lock")).ok().flatten()) else {
+            return refuse(format!(
+                "{} is not the store of a master that has stopped with a complete backup. Stop all brokers \
+                 of this name, check that each exits with 0, and run this at the last master",
+                root.display()
+            ));
+        };
+        let file = self.claim_file(disk, root);
+        let claim = match FolderClaims::list(&self.objects).await?.judge(file.read()?) {
+            ClaimState::Holds(claim) | ClaimState::Sealed(claim) => claim,
+            _ => return refuse("the backup belongs to another store".to_owned()),
+        };
+        let Some(newest) = self
+            .generations
+            .iter()
+            .rfind(|it| it.epoch == claim.epoch)
+            .filter(|it| it.to().0 == end)
+        else {
+            return refuse(format!(
+                "this broker has stopped at physical offset {end}, but the backup does not end there. Run \
+                 this at the last master"
+            ));
+        };
+        // First the file, because this store must not start beside a seal, even without the object store.
+        file.write(ClaimState::Sealed(claim))?;
+        claim.put_seal(&self.objects, newest.last_object().to).await
     }
 
     /// Whether a known generation has the whole log of `other`. Masters leave such ends behind when

@@ -61,9 +61,12 @@ impl ObjectCleaner {
     async fn round(&mut self, chain: &IndexChain) -> Result<()> {
         self.rounds += 1;
         self.check_damaged(chain).await;
-        if !self.source.is_master() || !self.tiered.ownership.is_proven() {
+        let TieredStore { objects, ownership, claim, store, .. } = &*self.tiered;
+        if !self.source.is_master() || !ownership.is_proven() || !claim.may_write() {
             return Ok(());
         }
+        // A broker that was frozen may have been replaced meanwhile.
+        claim.check(objects, Some(store.appended().0)).await?;
         let keep_ms = self.tiered.agree_on_retention(&self.source).await?;
         let tips = self.tiered.objects.tips().await?;
         self.prune_tips(chain, &tips).await?;

@@ -23,6 +23,9 @@ pub enum TieredError {
     Refused(String),
     #[error("the object store fails to {0}")]
     Failed(String),
+    /// This store may serve nobody, because its folder belongs to another one.
+    #[error("{0}")]
+    Fenced(String),
     #[error("{0}")]
     Other(String),
 }

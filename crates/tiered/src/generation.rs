@@ -22,6 +22,10 @@ const UNREADABLE_INDEXES_MAX: usize = 16;
 pub struct BackupGeneration {
     /// The address of the broker that wrote the last object.
     pub writer: String,
+    /// The number of restores and claims before its last object. A higher one replaces a lower one.
+    pub epoch: u16,
+    /// The physical offset at which that epoch has begun.
+    pub(crate) epoch_from: u64,
     pub(crate) indexes: IndexChain,
     /// The chain of segments and tails after the last index. It is not empty if there is no index.
     pub(crate) unindexed: Vec<ObjectName>,
@@ -195,6 +199,8 @@ impl FolderScan {
             let cut = listing.cut.iter().find(|it| it.offsets().contains(&end.offset));
             found.push(BackupGeneration {
                 writer: String::new(),
+                epoch: 0,
+                epoch_from: 0,
                 indexes: indexes.clone(),
                 modified: unindexed.last().map_or(modified, |last| listed[last]),
                 expired_at,

@@ -13,6 +13,7 @@ mod buffer;
 mod cache;
 mod catalog;
 mod chain;
+mod claim;
 mod cleaner;
 mod deletion_guard;
 mod error;

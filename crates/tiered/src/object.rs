@@ -118,6 +118,9 @@ pub(crate) struct ObjectHeader {
     pub writer: String,
     /// The writer's `mappedFileSizeCommitLog`.
     pub file_size: u64,
+    /// The writer's epoch of the folder, and the physical offset at which that has begun.
+    pub epoch: u16,
+    pub epoch_from: u64,
     pub needs: Option<RestoreRequirement>,
     /// The object store had the log up to this physical offset when the object was made. Several puts run at
     /// a time, so only a hole before this offset is a loss.
@@ -152,6 +155,8 @@ impl ObjectHeader {
         let mut out = vec![FORMAT_VERSION];
         put_text(&mut out, &self.writer);
         out.put_u64(self.file_size);
+        out.put_u16(self.epoch);
+        out.put_u64(self.epoch_from);
         let RestoreRequirement { as_of, from } =
             self.needs.unwrap_or(RestoreRequirement { as_of: u64::MAX, from: 0 });
         out.put_u64(as_of);
@@ -189,10 +194,20 @@ impl ObjectHeader {
         Self::format(name, bytes).filter(|format| *format == FORMAT_VERSION)?;
         let mut input = ByteReader(&bytes[1..name.head_len as usize]);
         let (writer, file_size) = (input.text()?.to_owned(), input.u64()?);
+        let (epoch, epoch_from) = (input.u16()?, input.u64()?);
         let needs = RestoreRequirement { as_of: input.u64()?, from: input.u64()? };
         let needs = (needs.as_of != u64::MAX).then_some(needs);
         let (copied, reserve_ms) = (input.u64()?, i64::from_be_bytes(input.array()?));
-        let mut head = Self { writer, file_size, needs, copied, reserve_ms, ..Self::default() };
+        let mut head = Self {
+            writer,
+            file_size,
+            epoch,
+            epoch_from,
+            needs,
+            copied,
+            reserve_ms,
+            ..Self::default()
+        };
         for _ in 0..input.u32()? {
             head.segments.push(ObjectName::parse(input.text()?)?);
         }

@@ -26,6 +26,9 @@ pub struct TieredOptions {
     pub writer: String,
     /// At most this many milliseconds of the log are missing in the bucket (`tieredStoreCopyMillis`).
     pub copy_ms: i64,
+    /// A master refuses changes unless it has copied and listed within this many milliseconds
+    /// (`siteMaxBehindMillis`).
+    pub behind_ms_max: Option<i64>,
     /// Objects expire after this many milliseconds, unless a topic needs them longer. `None`: never.
     pub keep_ms: Option<i64>,
     pub sizes: ObjectSizes,

@@ -15,8 +15,8 @@ use skua_store::{Disk, FileSize, IMPORT_MARKER_FILE, Store, StoreOptions, note_p
 
 use crate::backup::Backup;
 use crate::bucket::blocking;
+use crate::claim::ClaimState;
 use crate::error::{Result, TieredError};
-use crate::index::rows;
 use crate::name::{ObjectKind, ObjectName};
 use crate::object::VerifiedObject;
 use crate::options::{TopicChange, TopicChanges};
@@ -41,18 +41,25 @@ pub struct RestoreTarget {
     pub options: StoreOptions,
     pub disk: Arc<dyn Disk>,
     pub topic_changes: TopicChanges,
+    /// The store replaces no other one, and its broker writes nothing to the object store.
+    pub is_read_only: bool,
+    /// The old master may serve for this many milliseconds after a claim (`siteMaxBehindMillis`).
+    pub lease_ms: i64,
 }
 
 impl Backup {
     /// Writes a store into an empty folder, or into that of a restore which has failed. No broker starts on
     /// such a folder. `progress` gets the bytes of the log that a step has done, and those of the plan. A plan
     /// that skips damage changes when the restore meets some.
+    ///
+    /// The restore fences the old brokers. If the object store refuses that, it returns the refusal, and the
+    /// new broker fences them when it can.
     pub async fn restore(
         &self,
         plan: &mut RestorePlan,
         target: RestoreTarget,
         mut progress: impl FnMut(RestoreStep, u64, u64),
-    ) -> Result<()> {
+    ) -> Result<Option<TieredError>> {
         let (host, file_size) = (&*self.objects.host, plan.file_size);
         let folder =
             Arc::new(blocking(host, move || RestoreFolder::open(target, file_size)).await?);
@@ -64,11 +71,40 @@ impl Backup {
                 lost = self.write_store(plan, &folder, &mut progress).await?;
             }
             match lost {
-                None => return Ok(()),
+                None => return self.take_over(plan, folder).await,
                 Some(lost) if plan.skips_damage => self.skip(plan, lost).await?,
                 Some((_, error)) => return Err(error),
             }
         }
+    }
+
+    /// Claims the folder for a complete store, and lets its broker start.
+    async fn take_over(
+        &self,
+        plan: &RestorePlan,
+        folder: Arc<RestoreFolder>,
+    ) -> Result<Option<TieredError>> {
+        let (host, target) = (&*self.objects.host, &folder.target);
+        let (mut state, mut refusal) = (ClaimState::ReadOnly, None);
+        if !target.is_read_only {
+            let claim = self.next_claim(plan.to.0).await?;
+            match claim.put(&self.objects).await {
+                Ok(()) if plan.is_sealed => {}
+                Ok(()) => host.sleep(target.lease_ms).await,
+                Err(error @ TieredError::Refused(_)) => refusal = Some(error),
+                Err(error) => return Err(error),
+            }
+            state = ClaimState::Holds(claim);
+        }
+        let file = self.claim_file(&target.disk, &target.options.root);
+        let finish = move || {
+            let (disk, root) = (&folder.target.disk, &folder.target.options.root);
+            file.write(state)?;
+            disk.remove_dir(&folder.downloads())?;
+            disk.remove(&root.join(IMPORT_MARKER_FILE))?;
+            Ok(disk.sync_dir(root)?)
+        };
+        blocking(host, finish).await.map(|()| refusal)
     }
 
     /// Saves objects in the folder. Stops at the first one that is missing.
@@ -106,7 +142,7 @@ impl Backup {
     /// Makes the store from the saved objects. Stops at the first one that is damaged.
     async fn write_store(
         &self,
-        plan: &RestorePlan,
+        plan: &mut RestorePlan,
         folder: &Arc<RestoreFolder>,
         progress: &mut impl FnMut(RestoreStep, u64, u64),
     ) -> Result<Option<(ObjectName, TieredError)>> {
@@ -130,6 +166,7 @@ impl Backup {
             writer = blocking(host, move || writer.append(&segment, to).map(|()| writer)).await?;
             progress(RestoreStep::Write, name.to.offset.min(to) - from.0, to - from.0);
         }
+        plan.deleted_topics = writer.deletions.keys().cloned().collect();
         let plan = plan.clone();
         blocking(host, move || writer.finish(&plan).map(|()| None)).await
     }
@@ -300,10 +337,9 @@ impl RestoreWriter {
                 "the restored log can be read only up to offset {at}, not {to}"
             ));
         }
-        for row in plan.rows.iter().flatten().flat_map(|page| rows(page)) {
-            let (topic, queue) = (row.topic, QueueId(row.queue));
-            if !deletions.contains_key(topic) && store.end_of_queue(topic, queue)?.0 == 0 {
-                store.continue_queue_at(topic, queue, QueueOffset(row.state.end))?;
+        for ((topic, queue), end) in plan.queue_ends() {
+            if store.end_of_queue(topic, QueueId(queue))?.0 == 0 {
+                store.continue_queue_at(topic, QueueId(queue), QueueOffset(end))?;
             }
         }
         for (topic, position) in deletions {
@@ -315,13 +351,12 @@ impl RestoreWriter {
         let mark = MarkerFile::new(disk, root);
         if plan.rows.is_some() { mark.note_copied() } else { mark.note_worked() }?;
         // Consumers may have read further, so the broker must begin with a pause.
-        note_possible_loss(&**disk, root)?;
+        if !plan.is_sealed {
+            note_possible_loss(&**disk, root)?;
+        }
         // A start refuses a store without any file in this folder.
         let note = format!("up to physical offset {} and time {}\n", plan.to.0, plan.last_stored.0);
         disk.create_dir(&root.join("config"))?;
-        disk.replace(&root.join("config/restored"), note.as_bytes())?;
-        disk.remove_dir(&folder.downloads())?;
-        disk.remove(&root.join(IMPORT_MARKER_FILE))?;
-        Ok(disk.sync_dir(root)?)
+        Ok(disk.replace(&root.join("config/restored"), note.as_bytes())?)
     }
 }

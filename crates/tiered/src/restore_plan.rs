@@ -1,7 +1,7 @@
 //! Decides which part of which generation a restore fetches, and what it will lack. A plan reads only a few
 //! objects, however long the history is.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -12,8 +12,10 @@ use skua_protocol::record::Record;
 use skua_protocol::{Millis, PhysicalOffset};
 
 use crate::backup::{Backup, CONCURRENT_HEADS_MAX};
+use crate::claim::FolderClaims;
 use crate::error::{Result, TieredError, intact};
 use crate::generation::BackupGeneration;
+use crate::index::rows;
 use crate::name::{ObjectKind, ObjectName};
 use crate::object::PageKind;
 use crate::segment::{StoredEntry, entries, in_log_order};
@@ -36,6 +38,8 @@ pub struct RestorePlan {
     pub last_stored: Millis,
     /// No object shows that the restored log has all records up to the wanted moment.
     pub may_lack_end: bool,
+    /// The log ends at a seal, so no broker has had a later record.
+    pub is_sealed: bool,
     /// The messages up to this store time have expired.
     pub expired_until: Option<Millis>,
     /// Why the restored broker surely lacks messages of its moment.
@@ -49,6 +53,18 @@ pub struct RestorePlan {
     pub(crate) segments: Vec<ObjectName>,
     /// The pages with the rows of the last intact index before `to`, if there is one.
     pub(crate) rows: Option<Vec<Bytes>>,
+    /// The topics that the restored part of the log deletes. The restore fills this.
+    pub(crate) deleted_topics: BTreeSet<String>,
+}
+
+impl RestorePlan {
+    /// By topic and queue id, the queue offset after the last message that an index has. Call this after the
+    /// restore, because that finds the deleted topics.
+    pub fn queue_ends(&self) -> BTreeMap<(&str, u32), u64> {
+        let all = self.rows.iter().flatten().flat_map(|page| rows(page));
+        let kept = all.filter(|row| !self.deleted_topics.contains(row.topic));
+        kept.map(|row| ((row.topic, row.queue), row.state.end)).collect()
+    }
 }
 
 /// The end of a generation at some time.
@@ -78,6 +94,11 @@ impl Backup {
                 cuts.extend(self.cut(candidate, time).await?.map(|cut| (nth, cut)));
             }
         }
+        // A broker that a restore has replaced can write some more objects before it notices that.
+        let begun = cuts.iter().map(|(nth, cut)| (&self.generations()[*nth], cut));
+        let epoch =
+            begun.filter(|(it, cut)| cut.offset > it.epoch_from).map(|(it, _)| it.epoch).max();
+        cuts.retain(|nth, _| Some(self.generations()[*nth].epoch) >= epoch);
         let Some((&nth, &cut)) = cuts.iter().max_by_key(|(_, cut)| cut.last_stored) else {
             return refuse(
                 "the object store has no record of this broker up to that moment".into(),
@@ -121,7 +142,10 @@ impl Backup {
             self.check_present(&plan).await?;
         }
         plan.skips_damage = skips_damage;
-        plan.may_lack_end = cut.offset == chosen.to().0;
+        let (is_end, seal) =
+            (cut.offset == chosen.to().0, FolderClaims::list(&self.objects).await?.sealed_at());
+        plan.is_sealed = is_end && seal == Some(chosen.last_object().to);
+        plan.may_lack_end = is_end && !plan.is_sealed;
         plan.expired_until = chosen.indexes.expired().map(|start| start.time);
         let checked_from = plan.from.0.saturating_sub(CHECKED_FILES_MAX * plan.file_size);
         plan.unchecked_until = Some(PhysicalOffset(checked_from)).filter(|it| *it > chosen.from());
@@ -132,6 +156,9 @@ impl Backup {
         plan.losses.extend(self.missing(chosen, checked_from..plan.from.0).await?);
         let wants_more = plan.may_lack_end && time.is_none_or(|time| time > cut.last_stored);
         plan.losses.extend(chosen.lost_end.clone().filter(|_| wants_more));
+        let lost_seal =
+            seal.filter(|it| wants_more && generation.is_none() && it.offset > cut.offset);
+        plan.losses.extend(lost_seal.map(|seal| TieredError::Gap(seal.offset)));
         if let Some(time) = time {
             plan.losses.extend(self.expired_since(chosen, cut, time).await?);
         }
@@ -435,6 +462,7 @@ impl Backup {
             to: PhysicalOffset(cut.offset),
             last_stored: cut.last_stored,
             may_lack_end: false,
+            is_sealed: false,
             expired_until: None,
             losses: Vec::new(),
             unchecked_until: None,
@@ -443,6 +471,7 @@ impl Backup {
             file_size,
             segments,
             rows,
+            deleted_topics: BTreeSet::new(),
         })
     }
 

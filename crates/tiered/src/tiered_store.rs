@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::future::ready;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
@@ -18,6 +19,7 @@ use smol_str::SmolStr;
 use crate::bucket::{Bucket, TieredRuntime, blocking, within};
 use crate::cache::{ObjectCache, ObjectReader, PinnedPages, yield_once};
 use crate::catalog::{ObjectCatalog, TieredQueue};
+use crate::claim::{ClaimFile, ClaimKeeper};
 use crate::error::{Result, TieredError};
 use crate::lookup::{Message, MessageLookup, SeekTarget};
 use crate::objects::ObjectClient;
@@ -30,6 +32,9 @@ use crate::retention;
 /// the object store must have the log before the first local file.
 const MARKER_FILE: &str = "tieredStore";
 const COPIED_MARKER_TEXT: &[u8] = b"copied\n";
+/// A master that stops with its whole log copied writes the end of that log into this file. The next start
+/// deletes it.
+const FINAL_COPY_FILE: &str = "tieredStoreEnd";
 
 /// The longest wait of a reader. Lite pull consumers give up after 10 s.
 const READ_TIMEOUT_MS: i64 = 8000;
@@ -44,7 +49,7 @@ const CACHED_SEARCHES_MAX: usize = 16_384;
 /// The physical offset at which a queue begins, its id and topic, and the offset and time of a search.
 type SearchKey = (u64, u32, SmolStr, u64, Millis);
 
-/// The file [`MARKER_FILE`].
+/// The files [`MARKER_FILE`] and [`FINAL_COPY_FILE`].
 #[derive(Clone)]
 pub(crate) struct MarkerFile {
     disk: Arc<dyn Disk>,
@@ -58,6 +63,19 @@ impl MarkerFile {
 
     pub(crate) fn is_marked_copied(&self) -> Result<bool> {
         Ok(self.disk.read_whole(&self.path)?.is_some_and(|content| !content.is_empty()))
+    }
+
+    pub(crate) fn final_copy(&self) -> Result<Option<u64>> {
+        let text = self.disk.read_text(&self.path.with_file_name(FINAL_COPY_FILE))?;
+        Ok(text.and_then(|text| text.trim().parse().ok()))
+    }
+
+    fn forget_final_copy(&self, root: &Path) -> Result<()> {
+        if self.disk.exists(&root.join(FINAL_COPY_FILE)) {
+            self.disk.remove(&root.join(FINAL_COPY_FILE))?;
+            self.disk.sync_dir(root)?;
+        }
+        Ok(())
     }
 
     pub(crate) fn note_worked(&self) -> Result<()> {
@@ -85,7 +103,7 @@ pub fn check_switched_off(disk: &Arc<dyn Disk>, root: &Path, store: &Store) -> R
     if disk.exists(&mark.path) {
         disk.remove(&mark.path)?;
     }
-    Ok(())
+    mark.forget_final_copy(root)
 }
 
 /// The state of the copier. Times are monotonic, unless their comment says otherwise.
@@ -148,6 +166,9 @@ pub struct TieredStore {
     pub(crate) store: Arc<Store>,
     pub(crate) mark: MarkerFile,
     pub(crate) ownership: FolderOwnership,
+    pub(crate) claim: ClaimKeeper,
+    /// The monotonic time until which a master with `siteMaxBehindMillis` may take changes.
+    lease_end: AtomicI64,
     pub(crate) cache: Arc<ObjectCache>,
     read_ahead: Mutex<ReadAhead>,
     /// `None` until the copier has found this log's objects.
@@ -160,7 +181,7 @@ pub struct TieredStore {
 
 impl TieredStore {
     /// Keeps the store's files until they are copied. The first start tries the object store with a real
-    /// object. A later one fails only for objects of another format, because a broker can serve its disk.
+    /// object. A later one fails only for another format or a fence, because a broker can serve its disk.
     pub async fn open(
         options: TieredOptions,
         (bucket, host): (Arc<dyn Bucket>, Arc<dyn TieredRuntime>),
@@ -172,13 +193,22 @@ impl TieredStore {
         let mark = MarkerFile::new(disk, root);
         let ownership =
             FolderOwnership::open(&options, objects.clone(), store.clone(), (disk, root))?;
+        let claim = ClaimKeeper::open(ClaimFile::new(disk, root, &options.url, &options.folder))?;
+        mark.forget_final_copy(root)?;
+        let is_own = async {
+            let log_end = (!ownership.is_log_empty()).then(|| store.appended().0);
+            claim.check(&objects, log_end).await?;
+            ownership.prove().await
+        };
         let is_foreign = if disk.exists(&mark.path) {
-            match within(&*host, STARTUP_TIMEOUT_MS, ownership.prove()).await {
-                Some(Err(error @ TieredError::Format { .. })) => return Err(error),
+            match within(&*host, STARTUP_TIMEOUT_MS, is_own).await {
+                Some(Err(error @ (TieredError::Format { .. } | TieredError::Fenced(_)))) => {
+                    return Err(error);
+                }
                 is_own => is_own == Some(Ok(false)),
             }
         } else {
-            let is_own = ownership.prove().await?;
+            let is_own = is_own.await?;
             objects.probe(&options.writer).await?;
             mark.note_worked()?;
             !is_own
@@ -205,12 +235,39 @@ impl TieredStore {
             store,
             mark,
             ownership,
+            claim,
+            lease_end: i64::MIN.into(),
             cache,
             read_ahead: Mutex::default(),
             catalog: Mutex::default(),
             firsts: Mutex::default(),
             status,
         }))
+    }
+
+    /// Returns when a restore has replaced this broker, or its epoch is sealed. It must stop then.
+    pub async fn fenced(&self) {
+        self.claim.fenced().await;
+    }
+
+    /// The epoch of the folder to which this store belongs. Each restore begins one.
+    pub fn epoch(&self) -> u16 {
+        self.claim.claim().epoch
+    }
+
+    /// Fails if a master must refuse changes. The error has `siteMaxBehindMillis`.
+    pub fn check_lease(&self) -> std::result::Result<(), i64> {
+        let has_ended =
+            |_: &i64| self.objects.host.monotonic().0 >= self.lease_end.load(Ordering::Relaxed);
+        self.options.behind_ms_max.filter(has_ended).map_or(Ok(()), Err)
+    }
+
+    /// `listed_at` is the monotonic time before the last listing of the claims.
+    pub(crate) fn renew_lease(&self, listed_at: Millis) {
+        let Some(lease_ms) = self.options.behind_ms_max else { return };
+        let behind_ms = self.state().behind_millis.unwrap_or(0) as i64;
+        let since = listed_at.min(self.objects.host.monotonic().plus(-behind_ms));
+        self.lease_end.store(since.plus(lease_ms).0, Ordering::Relaxed);
     }
 
     /// For a broker that starts as master. Fails if its folder has only other logs.
@@ -269,7 +326,7 @@ impl TieredStore {
     pub fn check_copied(&self, end: u64) -> Result<()> {
         let status = lock(&self.status);
         let lacks = match status.copied {
-            _ if end == 0 => return Ok(()),
+            _ if end == 0 || !self.claim.may_write() => return Ok(()),
             Some(copied) if copied >= end => return Ok(()),
             Some(copied) => format!("lacks the last {} bytes", end - copied),
             None => "may lack the end".to_owned(),
@@ -278,6 +335,16 @@ impl TieredStore {
         let cause =
             cause.unwrap_or_else(|| "the object store has not taken them in time".to_owned());
         Err(TieredError::Other(format!("the backup {lacks} of the commit log: {cause}")))
+    }
+
+    /// For a master that has stopped. Notes if the object store has its whole log. Waits for the disk.
+    pub fn note_final_copy(&self) -> Result<()> {
+        let end = self.store.appended().0;
+        if lock(&self.status).copied == Some(end) && self.claim.may_write() {
+            let path = self.mark.path.with_file_name(FINAL_COPY_FILE);
+            self.mark.disk.replace(&path, format!("{end}\n").as_bytes())?;
+        }
+        Ok(())
     }
 
     /// Records how long this master wants objects to stay. Returns the time that counts now.

@@ -18,6 +18,7 @@ use skua_protocol::sync::lock;
 use crate::bucket::{Task, blocking};
 use crate::buffer::BufferPool;
 use crate::catalog::ObjectCatalog;
+use crate::claim::{Claim, ClaimState};
 use crate::cleaner::ObjectCleaner;
 use crate::deletion_guard::DeletionGuard;
 use crate::error::{Result, TieredError, intact};
@@ -45,6 +46,8 @@ pub struct UploadWorker {
     rejected: BTreeSet<ObjectName>,
     /// When the bucket is listed next, on the monotonic clock.
     next_listing: Millis,
+    /// When the last listing of the claims has begun, on the same clock.
+    claims_listed_at: Option<Millis>,
     /// This master has found only other logs in its folder.
     is_refused: bool,
 }
@@ -140,6 +143,7 @@ impl UploadWorker {
             open: None,
             rejected: BTreeSet::new(),
             next_listing: Millis(i64::MIN),
+            claims_listed_at: None,
             is_refused: false,
         }
     }
@@ -173,6 +177,8 @@ impl UploadWorker {
     /// Returns true if the next round should follow at once.
     async fn reported_round(&mut self, is_master: bool) -> bool {
         let tiered = self.log.tiered.clone();
+        // The master of a read-only store only finds its objects, as a replica does.
+        let is_master = is_master && tiered.claim.may_write();
         {
             let mut status = lock(&tiered.status);
             if !std::mem::replace(&mut status.is_master, is_master) {
@@ -182,9 +188,13 @@ impl UploadWorker {
         }
         let result = self.round(is_master).await;
         tiered.allow_deletions();
+        if let Some(listed_at) = self.claims_listed_at {
+            tiered.renew_lease(listed_at);
+        }
         let mut status = lock(&tiered.status);
         match (&result, status.failure.take()) {
             (Ok(Progress::Waiting), failure) => status.failure = failure,
+            (Err(error @ TieredError::Fenced(_)), _) => skua_coverage::error!("{error}"),
             (Ok(_), None) => {}
             (Ok(_), Some(_)) => tracing::info!("the object store works again"),
             (Err(error), Some((_, since))) => status.failure = Some((error.clone(), since)),
@@ -203,10 +213,19 @@ impl UploadWorker {
             self.open = None;
         }
         let is_lost = tiered.catalog().is_none() || is_master && self.open.is_none();
-        if is_lost || host.monotonic() >= self.next_listing {
+        let has_log = is_master || !tiered.ownership.is_log_empty();
+        let joins_epoch = has_log && tiered.claim.state() == ClaimState::Unknown;
+        if is_lost || joins_epoch || host.monotonic() >= self.next_listing {
+            let listed_at = host.monotonic();
+            let log_end = has_log.then(|| tiered.store.appended().0);
+            let unlisted = tiered.claim.check(&tiered.objects, log_end).await?;
+            self.claims_listed_at = Some(listed_at);
             self.find_catalog(is_master).await?;
             self.check_ownership(is_master).await?;
             if is_master {
+                if let Some(claim) = unlisted {
+                    claim.put(&tiered.objects).await?;
+                }
                 self.find_open_end().await?;
             }
             self.next_listing = host.monotonic().plus(tiered.options.copy_ms / 2);
@@ -472,7 +491,8 @@ impl LocalLog {
         let (writer, file_size) =
             (self.tiered.options.writer.clone(), self.tiered.store.commit_log_file_size());
         let copied = lock(&self.tiered.status).copied.unwrap_or(0);
-        ObjectHeader { writer, file_size, copied, ..ObjectHeader::default() }
+        let Claim { epoch, offset: epoch_from, .. } = self.tiered.claim.claim();
+        ObjectHeader { writer, file_size, epoch, epoch_from, copied, ..ObjectHeader::default() }
     }
 
     /// Makes an object of the log from `from` up to `limit`. It has the first of `needs` whose end it

@@ -12,6 +12,10 @@ use crate::registration::{EncodedRegisterBody, RegisterBodySource, Registration,
 use crate::role::TakeoverPhase;
 use crate::topic_table::Topic;
 
+/// The lower bits of a registered state version, which have the master's epoch. The others have the epoch of
+/// the folder in the object store.
+pub const REGISTERED_EPOCH_BITS: u32 = 47;
+
 impl Broker {
     /// The bits of `brokerPermission` that a drain leaves.
     pub fn permission(&self) -> i32 {
@@ -60,6 +64,10 @@ impl Broker {
             Some(TakeoverPhase::Forwarding | TakeoverPhase::Holding) => 1,
             Some(TakeoverPhase::Reverting) => -1,
         });
+        // A restored broker wins against the old one, even if that cannot see its fence.
+        let restores = self.tiered.as_ref().map_or(0, |it| i64::from(it.epoch()));
+        version.state_version =
+            version.state_version.saturating_add(restores << REGISTERED_EPOCH_BITS);
         let settings = self.settings();
         let source = RegisterBodySource {
             version,

@@ -11,6 +11,7 @@ use skua_protocol::{Millis, PhysicalOffset};
 use super::Broker;
 use super::slave::SlaveLinkStatus;
 use crate::clock::Sleep;
+use crate::error::RequestError;
 use crate::lite;
 use crate::replication::{Admission, Wait};
 use crate::runtime::SlaveProgress;
@@ -18,7 +19,16 @@ use crate::runtime::SlaveProgress;
 impl Broker {
     /// True if this master refuses changes, because another broker may be the master by now.
     pub(crate) fn lacks_lease(&self) -> bool {
-        self.replication.admit(self, Admission::Change).is_err() && self.is_master()
+        self.check_lease().is_err() && self.is_master()
+    }
+
+    /// The fence: fails if an election or a restore may have replaced this master.
+    #[inline]
+    pub(crate) fn check_lease(&self) -> Result<(), RequestError> {
+        self.replication.admit(self, Admission::Change)?;
+        self.tiered
+            .as_ref()
+            .map_or(Ok(()), |it| it.check_lease().map_err(RequestError::BackupBehind))
     }
 
     /// Whether no newer master exists. The wait has no time limit.

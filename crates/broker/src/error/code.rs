@@ -107,9 +107,11 @@ impl RequestError {
             E::PopTooLate { .. } => ResponseCode::PollingTimeout,
             E::QueueUnavailable(_) => ResponseCode::ServiceNotAvailable,
             E::RecallOnSlave => ResponseCode::SlaveNotAvailable,
-            E::RecallUnavailable | E::NoMaster | E::NoLease(_) | E::BeingDeleted(_) => {
-                ResponseCode::ServiceNotAvailable
-            }
+            E::RecallUnavailable
+            | E::NoMaster
+            | E::NoLease(_)
+            | E::BackupBehind(_)
+            | E::BeingDeleted(_) => ResponseCode::ServiceNotAvailable,
             E::RecallHandle | E::RecallOtherTopic | E::RecallOtherBroker | E::RecallTime => {
                 ResponseCode::IllegalOperation
             }

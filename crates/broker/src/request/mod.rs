@@ -62,7 +62,6 @@ use crate::broker::Broker;
 use crate::broker::denied::is_send;
 use crate::broker::scheduled_tasks::note_outage;
 use crate::error::{QueueUnavailable, RequestError};
-use crate::replication::Admission;
 use crate::role::Role;
 use crate::tables::{METADATA_POSITION_FIELD, REWIND_POSITION_FIELD};
 use context::{RequestContext, reply};
@@ -158,10 +157,10 @@ fn serve(
         note_outage(broker, now);
     }
     if is_fenced
-        && let Err(refusal) = broker.replication.admit(broker, Admission::Change)
+        && let Err(refusal) = broker.check_lease()
         && broker.is_master()
     {
-        return ServiceOutcome::Reply(refusal.response());
+        return ServiceOutcome::Reply(refusal.answer());
     }
     let call = &RequestContext { broker, peer, code, now, is_in_flight: false };
     if row.is_admin_change() && matches!(broker.role(), Role::Slave(_)) {

@@ -356,6 +356,8 @@ config_table! {
     needless open "searchBcqByCacheEnable": bool = true;
     /// Buffers shared by senders.
     needless open "sharedByteBufferNum": i32 = 16;
+    /// Not a key of RocketMQ: a master refuses changes unless it has copied its log to the object store within so many milliseconds. This limits the loss of a restore. 0 turns it off.
+    restart file site_max_behind_millis "siteMaxBehindMillis": i32 = 0, in 0..=INT_MAX;
     /// Not a key of RocketMQ: what a slave does if its log does not fit the log of its master. NEVER: nothing. BEHIND: the slave removes the records after the last one that both logs have, unless it has copied them over more than a minute. It copies the whole log again if its own log ends before the first file of a Skua master. DIVERGED: it removes records of any age, and copies the whole log again if the two logs have nothing in common. Removed records are kept in a folder aside-TIME.
     restart open slave_refill "slaveRefill": SlaveRefill = SlaveRefill::Behind;
     /// Milliseconds that a send waits for copies.

@@ -23,6 +23,7 @@ use anyhow::{anyhow, bail, ensure};
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
+use skua_broker::REGISTERED_EPOCH_BITS;
 use skua_broker::SlaveLinkStatus;
 use skua_protocol::blocking::block_in_place;
 use skua_protocol::body::{ClusterInfo, DataVersion};
@@ -187,7 +188,8 @@ impl SlaveDiscovery {
         };
         let ask = |namesrv: String| async move {
             let asked = self.client.request_with_body(&namesrv, query, "{}", RPC_TIMEOUT_MS);
-            Some(json::from_slice::<DataVersion>(&asked.await.ok()?.1).ok()?.state_version)
+            let version = json::from_slice::<DataVersion>(&asked.await.ok()?.1).ok()?;
+            Some(version.state_version % (1 << REGISTERED_EPOCH_BITS))
         };
         join_all(self.own.name_servers.now().into_iter().map(ask)).await.into_iter().max()?
     }

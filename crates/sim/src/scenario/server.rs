@@ -149,6 +149,14 @@ impl Server {
         self.sim.block_on(restore).map_err(|error| format!("{error:#}"))
     }
 
+    /// Runs `skua backup seal`.
+    pub fn seal_backup(&self) -> Result<(), String> {
+        let machine = self.machine.clone();
+        self.sim
+            .block_on(async move { machine.seal_backup().await })
+            .map_err(|it| format!("{it:#}"))
+    }
+
     /// Cuts the power after this many calls of the disk, for `off_ms` milliseconds.
     pub fn cut_power_in(&self, calls: u64, off_ms: i64) {
         self.machine.crash_in(calls, CrashKind::Power, off_ms);

@@ -9,10 +9,14 @@ use serde_json::json;
 use skua_admin::table::{bytes, table};
 use skua_admin::time::with_millis;
 use skua_config::Settings;
-use skua_node::{Runtime, missing_in_backup, open_backup, restore_target, with_causes};
+use skua_node::{
+    DrillReport, Runtime, missing_in_backup, open_backup, restore_target, with_causes,
+};
 use skua_protocol::Millis;
 use skua_remoting::ClientOptions;
-use skua_tiered::{Backup, BackupGeneration, RestoreStep, TieredError, ToolOptions};
+use skua_tiered::{
+    Backup, BackupGeneration, RestorePlan, RestoreStep, RestoreTarget, TieredError, ToolOptions,
+};
 
 use crate::{clock, runtime};
 
@@ -32,6 +36,12 @@ pub(crate) enum BackupCommand {
     /// Make the store of a broker from the backup. Its folder must be empty, or have a restore that has
     /// failed. Exits with 1 if the store is made, but lacks messages of its moment
     Restore(RestoreArgs),
+    /// Restore into a scratch folder, start a broker there, read each queue, and report the times. Writes
+    /// nothing to the object store. Exits with 1 if something is missing
+    Drill(DrillArgs),
+    /// End the backup of a stopped master for a planned move. That broker does not start again, and a
+    /// restore is then known to lack nothing
+    Seal(BrokerConfigArgs),
 }
 
 #[derive(clap::Args)]
@@ -64,6 +74,27 @@ pub(crate) struct VerifyArgs {
 #[derive(clap::Args)]
 pub(crate) struct RestoreArgs {
     #[command(flatten)]
+    plan: PlanArgs,
+    /// Make a store for a trial. It replaces no broker, and writes nothing to the object store
+    #[arg(long)]
+    read_only: bool,
+}
+
+#[derive(clap::Args)]
+pub(crate) struct DrillArgs {
+    #[command(flatten)]
+    plan: PlanArgs,
+    /// The drill uses and empties the subfolder skua-drill of this folder
+    #[arg(long, value_name = "FOLDER")]
+    folder: PathBuf,
+    /// Print JSON for scripts
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(clap::Args)]
+struct PlanArgs {
+    #[command(flatten)]
     broker: BrokerConfigArgs,
     /// Restore only what was stored up to this time: "YYYY-MM-DD HH:MM:SS", or milliseconds since 1970
     /// [default: everything]
@@ -91,7 +122,10 @@ impl BackupCommand {
         match self {
             Self::List { broker, .. }
             | Self::Verify(VerifyArgs { broker, .. })
-            | Self::Restore(RestoreArgs { broker, .. }) => broker,
+            | Self::Seal(broker) => broker,
+            Self::Restore(RestoreArgs { plan, .. }) | Self::Drill(DrillArgs { plan, .. }) => {
+                &plan.broker
+            }
         }
     }
 }
@@ -118,10 +152,18 @@ pub(crate) fn run(what: &BackupCommand, settings: anyhow::Result<Settings>) -> E
             BackupCommand::List { json, .. } => list(&backup, *json).await,
             BackupCommand::Verify(args) => verify(&backup, args).await,
             BackupCommand::Restore(args) => restore(&backup, args, &runtime, &settings).await,
+            BackupCommand::Drill(args) => drill(&backup, args, &runtime, &settings).await,
+            BackupCommand::Seal(_) => {
+                backup.seal(runtime.disk(), settings.store.store_path_root_dir.as_ref()).await?;
+                tell!("the backup is sealed. Restore it now; this broker does not start again");
+                Ok(ExitCode::SUCCESS)
+            }
         }
     };
-    skua_admin::block_on::<_, anyhow::Error>(work)
-        .unwrap_or_else(|error| skua_admin::fail("backup", &with_causes(&error), 2))
+    // The broker of a drill needs workers.
+    let tokio = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
+    let result = tokio.map_err(anyhow::Error::from).and_then(|tokio| tokio.block_on(work));
+    result.unwrap_or_else(|error| skua_admin::fail("backup", &with_causes(&error), 2))
 }
 
 async fn list(backup: &Backup, as_json: bool) -> anyhow::Result<ExitCode> {
@@ -137,7 +179,8 @@ async fn list(backup: &Backup, as_json: bool) -> anyhow::Result<ExitCode> {
         tell!("{}", json!({ "generations": Vec::from_iter(rows.iter().map(GenerationRow::json)) }));
         return Ok(ExitCode::SUCCESS);
     }
-    let head = ["GENERATION", "OLDEST MOMENT", "NEWEST MOMENT", "OFFSETS", "LOG", "WRITER"];
+    let head =
+        ["GENERATION", "EPOCH", "OLDEST MOMENT", "NEWEST MOMENT", "OFFSETS", "LOG", "WRITER"];
     skua_admin::say(&table(head, rows.iter().map(GenerationRow::cells)));
     rows.iter().filter_map(|row| row.oldest.as_ref().err()).for_each(|error| tell!("{error}"));
     Ok(ExitCode::SUCCESS)
@@ -160,16 +203,17 @@ impl GenerationRow<'_> {
         let (it, [first, last]) = (self.generation, self.moments().map(|time| Some(time?.0)));
         json!({
             "generation": self.number, "from": it.from().0, "to": it.to().0, "writer": it.writer,
-            "firstStored": first, "lastStored": last,
+            "firstStored": first, "lastStored": last, "epoch": it.epoch,
             "error": self.oldest.as_ref().err().map(ToString::to_string),
         })
     }
 
-    fn cells(&self) -> [String; 6] {
+    fn cells(&self) -> [String; 7] {
         let it = self.generation;
         let [first, last] = self.moments().map(|time| time.map_or_else(|| "-".into(), with_millis));
         [
             self.number.to_string(),
+            it.epoch.to_string(),
             first,
             last,
             format!("{}..{}", it.from().0, it.to().0),
@@ -194,27 +238,79 @@ async fn verify(
     Ok(ExitCode::SUCCESS)
 }
 
+impl PlanArgs {
+    async fn plan(&self, backup: &Backup) -> anyhow::Result<RestorePlan> {
+        let (generation, count) =
+            (self.generation.map(|it| it as usize - 1), backup.generations().len());
+        anyhow::ensure!(
+            generation < Some(count),
+            "the backup has only the generations 1 to {count}"
+        );
+        backup.plan(generation, self.time, self.skip_damaged).await.map_err(|it| self.advise(it))
+    }
+
+    fn advise(&self, error: TieredError) -> anyhow::Error {
+        use TieredError::{Archived, Damaged, Failed, Missing, Refused};
+        match error {
+            Missing(_) | Damaged(_) | Archived(_) if !self.skip_damaged => {
+                anyhow::anyhow!("{error}. Put the object back, or add --skip-damaged")
+            }
+            Failed(_) | Refused(_) => {
+                anyhow::anyhow!(
+                    "{error}. Run the command again. A restore keeps what it has downloaded"
+                )
+            }
+            error => error.into(),
+        }
+    }
+}
+
+fn restore_progress() -> impl FnMut(RestoreStep, u64, u64) {
+    let (mut downloaded, mut restored) = (progress_bar("downloaded"), progress_bar("restored"));
+    move |step, done, all| match step {
+        RestoreStep::Download => downloaded(done, all),
+        RestoreStep::Write => restored(done, all),
+    }
+}
+
+async fn drill(
+    backup: &Backup,
+    args: &DrillArgs,
+    runtime: &Runtime,
+    settings: &Settings,
+) -> anyhow::Result<ExitCode> {
+    let (plan, folder) = (args.plan.plan(backup).await?, std::path::absolute(&args.folder)?);
+    let (moment, log_bytes) = (plan.last_stored, plan.to.0 - plan.from.0);
+    let DrillReport { restore_time, start_time, queues, messages, faults } =
+        skua_node::drill(runtime, settings, (backup, plan), &folder, restore_progress()).await?;
+    if args.json {
+        let report = json!({
+            "lastStored": moment.0, "logBytes": log_bytes, "restoreMillis": restore_time.as_millis(),
+            "startMillis": start_time.as_millis(), "queues": queues, "messages": messages, "faults": faults,
+        });
+        tell!("{report}");
+    } else {
+        tell!(
+            "restored {} of the commit log up to {} in {:.1} s, and started the broker in {:.1} s",
+            bytes(log_bytes as f64),
+            with_millis(moment),
+            restore_time.as_secs_f64(),
+            start_time.as_secs_f64()
+        );
+        tell!("read both ends of {queues} queues, which have {messages} messages");
+        faults.iter().for_each(|fault| tell!("{fault}"));
+        tell!("the drill has {}", if faults.is_empty() { "passed" } else { "failed" });
+    }
+    Ok(ExitCode::from(u8::from(!faults.is_empty())))
+}
+
 async fn restore(
     backup: &Backup,
     args: &RestoreArgs,
     runtime: &Runtime,
     settings: &Settings,
 ) -> anyhow::Result<ExitCode> {
-    let (generation, count) =
-        (args.generation.map(|it| it as usize - 1), backup.generations().len());
-    anyhow::ensure!(generation < Some(count), "the backup has only the generations 1 to {count}");
-    let advise = |error: TieredError| match error {
-        TieredError::Missing(_) | TieredError::Damaged(_) | TieredError::Archived(_)
-            if !args.skip_damaged =>
-        {
-            anyhow::anyhow!("{error}. Put the object back, or add --skip-damaged")
-        }
-        TieredError::Failed(_) | TieredError::Refused(_) => {
-            anyhow::anyhow!("{error}. The same command goes on with what it has downloaded")
-        }
-        error => error.into(),
-    };
-    let mut plan = backup.plan(generation, args.time, args.skip_damaged).await.map_err(advise)?;
+    let (mut plan, count) = (args.plan.plan(backup).await?, backup.generations().len());
     tell!(
         "restores generation {} of {count} up to {}: {} of the commit log, from physical offset {} to {}",
         plan.generation + 1,
@@ -224,13 +320,13 @@ async fn restore(
         plan.to.0
     );
     let root = &settings.store.store_path_root_dir;
-    let (mut downloaded, mut restored) = (progress_bar("downloaded"), progress_bar("restored"));
-    let progress = |step, done, all| match step {
-        RestoreStep::Download => downloaded(done, all),
-        RestoreStep::Write => restored(done, all),
-    };
-    let result = backup.restore(&mut plan, restore_target(runtime, settings)?, progress).await;
-    result.map_err(advise).with_context(|| format!("{root} is not restored"))?;
+    let target =
+        RestoreTarget { is_read_only: args.read_only, ..restore_target(runtime, settings)? };
+    let result = backup.restore(&mut plan, target, restore_progress()).await;
+    let result = result.map_err(|error| args.plan.advise(error));
+    if let Some(refusal) = result.with_context(|| format!("{root} is not restored"))? {
+        tell!("the old brokers of this name are not fenced until the new one may write: {refusal}");
+    }
     missing_in_backup(settings).into_iter().for_each(|warning| tell!("{warning}"));
     if let Some(time) = plan.expired_until {
         tell!("the messages up to {} have expired, and are not restored", with_millis(time));
@@ -240,6 +336,9 @@ async fn restore(
             "only `skua backup verify` looks for all objects before physical offset {}",
             offset.0
         );
+    }
+    if plan.is_sealed {
+        tell!("the backup ends at a seal, so no later message is missing");
     }
     if plan.may_lack_end {
         tell!(

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
@@ -305,6 +305,72 @@ fn a_stop_without_the_object_store_fails_and_the_restore_says_what_may_be_missin
     site.broker.start_again(Kind::Skua);
     site.lose_and_restore(&[]);
     site.client.assert_has("orders", &site.orders);
+}
+
+/// All objects of a bucket, with their lengths.
+fn objects(folder: &Path) -> BTreeSet<(PathBuf, u64)> {
+    let of_entry = |entry: fs::DirEntry| match entry.metadata().expect("it exists") {
+        file if file.is_file() => BTreeSet::from([(entry.path(), file.len())]),
+        _ => objects(&entry.path()),
+    };
+    fs::read_dir(folder).expect("a folder").flatten().flat_map(of_entry).collect()
+}
+
+#[test]
+fn a_drill_and_a_trial_restore_write_nothing_and_replace_nobody() {
+    let mut site = Site::start(&[]);
+    site.broker.stop();
+    let (before, scratch) = (objects(&site.bucket), site.bucket.with_extension("scratch"));
+    let drill = ["drill", "--json", "--folder", scratch.to_str().expect("a text")];
+    let report: Value =
+        serde_json::from_str(&tiered::backup_ok(&site.broker, &drill)).expect("JSON");
+    assert!(report["messages"].as_u64() >= Some(80) && report["faults"] == json!([]), "{report}");
+    assert!(!scratch.join("skua-drill/store").exists());
+
+    let kept = site.broker.store().with_extension("kept");
+    fs::rename(site.broker.store(), &kept).expect("a folder");
+    tiered::backup_ok(&site.broker, &["restore", "--read-only"]);
+    site.broker.start_again(Kind::Skua);
+    site.client.assert_has("orders", &site.orders);
+    site.client.send("orders", 0, "trial", 0);
+    site.broker.stop();
+    assert_eq!(objects(&site.bucket), before);
+    fs::remove_dir_all(site.broker.store()).expect("a folder");
+    fs::rename(&kept, site.broker.store()).expect("a folder");
+    site.broker.start_again(Kind::Skua);
+    site.broker.stop();
+
+    let is_first = |path: &&PathBuf| path.to_string_lossy().contains(&format!("/log/{:020}", 0));
+    let first = before.iter().map(|it| &it.0).find(is_first).expect("a segment");
+    fs::write(first, vec![0; fs::read(first).expect("an object").len()]).expect("written");
+    let output = tiered::backup(&site.broker, &drill);
+    let out = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.code() == Some(1) && out.contains("queue 0 of orders"), "{output:?}");
+}
+
+#[test]
+fn a_sealed_backup_is_restored_without_a_warning() {
+    let mut site = Site::start(&[]);
+    site.broker.stop();
+    tiered::backup_ok(&site.broker, &["seal"]);
+    fs::remove_dir_all(site.broker.store()).expect("a folder");
+    assert!(tiered::backup_ok(&site.broker, &["restore"]).contains("no later message is missing"));
+    site.broker.start_again(Kind::Skua);
+    site.client.assert_has("orders", &site.orders);
+}
+
+#[test]
+fn a_folder_of_another_format_is_refused_and_stays_as_it_is() {
+    let scene = scene();
+    let (bucket, head) = (scene.folder("bucket"), [1, 0, 0]);
+    let log = bucket.join("DefaultCluster/broker-a/log");
+    let name = format!("{:020}-9-00000000-00000001-7-3-3-{:08x}.tail", 0, crc32fast::hash(&head));
+    fs::create_dir_all(&log).expect("a folder");
+    fs::write(log.join(name), head).expect("written");
+    let before = objects(&bucket);
+    let url = format!("file://{}\nbrokerName=broker-a", bucket.display());
+    assert!(tiered::refused_start(&scene, &url, &[]).contains("has format 1"));
+    assert_eq!(objects(&bucket), before);
 }
 
 #[test]

@@ -660,7 +660,8 @@ fn a_copy_of_the_store_with_a_shorter_time_deletes_nothing() {
         production.stop();
         let own = sim.object_stores().at(URL).paths(".segment");
         let staging = sim.launch_broker(&keys("tieredStoreFileReservedTime=1"));
-        staging.restore_backup(None).expect("restored");
+        staging.kill();
+        staging.restore(&production.files("/store"));
         staging.start();
         (0..2).for_each(|_| move_out(sim, &staging, &[]));
         production.launch();
@@ -881,9 +882,10 @@ fn two_masters_destroy_nothing_and_are_reported() {
         assert_eq!(old.verify_backup(), (2, vec![]));
         let refusal = old.restore_backup(None).expect_err("two logs");
         assert!(refusal.contains("--generation"), "{refusal}");
-        new.restore_generation(Some(0), None).expect("restored");
-        old.restore_generation(Some(1), None).expect("restored");
-        let restored = [&new, &old].map(|broker| {
+        let all = sim.object_stores().at(URL).objects.borrow().clone();
+        let restored = [(&new, 0), (&old, 1)].map(|(broker, generation)| {
+            sim.object_stores().at(URL).objects.replace(all.clone());
+            broker.restore_generation(Some(generation), None).expect("restored");
             broker.start();
             let bodies = broker.bodies(TOPIC);
             broker.stop();
@@ -1663,5 +1665,128 @@ fn a_restore_finds_an_index_that_a_longer_tail_passes() {
         set_clocks(sim, &[&broker], 5 * DAY);
         broker.wait_logged("messages in the object store have expired");
         assert_eq!(broker.verify_backup(), (1, vec![]));
+    });
+}
+
+#[test]
+fn a_broker_that_a_restore_has_replaced_serves_nobody() {
+    for is_running in [false, true] {
+        scenario(|sim| {
+            let (old, bucket) = (sim.broker(&keys("")), sim.object_stores().at(URL));
+            old.send_many(TOPIC, 5, 10);
+            wait_copied(sim, &old);
+            if !is_running {
+                old.kill();
+            }
+            let new = sim.launch_broker(&keys(""));
+            new.restore_backup(None).expect("restored");
+            new.start();
+            new.send_many(TOPIC, 2, 10);
+            if !is_running {
+                old.launch();
+            }
+            assert!(old.refusal().contains("a restore has replaced this broker"));
+            bucket.health.set(BucketHealth::Down);
+            old.launch();
+            assert!(old.refusal().contains("echo claim > /store/tieredStoreClaim"));
+            bucket.health.set(BucketHealth::Good);
+            wait_copied(sim, &new);
+
+            // The advice of the error.
+            old.write("/store/tieredStoreClaim", "claim\n");
+            old.start();
+            assert!(new.refusal().contains("a restore has replaced this broker"));
+            old.send_many(TOPIC, 1, 10);
+            old.stop();
+            new.restore_backup(None).expect("restored");
+            new.start();
+            assert_eq!(new.max_offset(TOPIC), Some(6));
+        });
+    }
+}
+
+#[test]
+fn all_old_members_of_a_group_are_fenced_and_the_new_ones_are_not() {
+    scenario(|sim| {
+        let group = sim.raft_group(3, &keys(""));
+        group.leader().send_many(TOPIC, 5, 10);
+        wait_copied(sim, &group.leader());
+        sim.sleep(2000);
+        group.members.iter().for_each(Server::kill);
+        let [restored, empty, old] = &group.members[..] else { panic!("three members") };
+        // This one waits for its master already during the restore.
+        empty.lose_store();
+        empty.launch();
+        sim.sleep(3000);
+        restored.restore_backup(None).expect("restored");
+        old.launch();
+        assert!(old.refusal().contains("move its store away"));
+        old.lose_store();
+        [restored, old].into_iter().for_each(Server::launch);
+        group.leader().wait_send(TOPIC);
+        sim.sleep(5000);
+        restored.stop();
+        group.leader().wait_send(TOPIC);
+        assert!(empty.is_ready() && old.is_ready());
+    });
+}
+
+#[test]
+fn a_restore_to_a_seal_begins_without_a_pause() {
+    scenario(|sim| {
+        let (old, bucket) = (sim.broker(&keys("")), sim.object_stores().at(URL));
+        old.send_many(TOPIC, 5, 10);
+        old.stop();
+        bucket.health.set(BucketHealth::Down);
+        old.start();
+        old.send_many(TOPIC, 1, 10);
+        old.kill();
+        bucket.health.set(BucketHealth::Good);
+        assert!(old.seal_backup().expect_err("it has more").contains("exits with 0"));
+        old.start();
+        old.seal_backup().expect_err("it runs");
+        old.stop();
+        old.seal_backup().expect("sealed");
+        old.launch();
+        assert!(old.refusal().contains("is sealed"));
+        let new = sim.launch_broker(&keys(""));
+        for is_paused in [false, true] {
+            new.restore_backup(None).expect("restored");
+            new.start();
+            assert_eq!(
+                (new.inside().broker.is_paused(), new.max_offset(TOPIC)),
+                (is_paused, Some(6))
+            );
+        }
+    });
+}
+
+#[test]
+fn with_a_bound_two_sites_never_acknowledge_at_once() {
+    scenario(|sim| {
+        let keys = keys("siteMaxBehindMillis=5000");
+        let (old, bucket) = (sim.broker(&keys), sim.object_stores().at(URL));
+        old.wait_send(TOPIC);
+        for _ in 0..50 {
+            old.send_many(TOPIC, 1, 10);
+            sim.sleep(300);
+        }
+        // The other site still reaches the bucket.
+        sim.object_stores().at("s3://seen").objects.replace(bucket.objects.borrow().clone());
+        bucket.health.set(BucketHealth::Silent);
+        let new = sim.launch_broker(&format!("{keys} tieredStoreUrl=s3://seen"));
+        new.restore_backup(None).expect("restored");
+        let refusal = old.call(message(TOPIC, 0, "late", "")).remark.expect("a reason");
+        assert!(refusal.contains("siteMaxBehindMillis"), "{refusal}");
+        new.start();
+        new.wait_send(TOPIC);
+        // The name servers prefer the later epoch.
+        for _ in 0..4 {
+            sim.sleep(10_000);
+            let route = sim
+                .first_name_server()
+                .must(request(Code::GetRouteInfoByTopic, &format!("topic={TOPIC}")));
+            assert!(String::from_utf8_lossy(&route.body).contains(&new.addr().to_string()));
+        }
     });
 }

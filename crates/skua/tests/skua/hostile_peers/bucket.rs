@@ -133,6 +133,7 @@ async fn start_broker(world: &Arc<World>, disk: SimDisk) -> Option<(Arc<Store>, 
         folder: FOLDER.to_owned(),
         writer: "broker:1".to_owned(),
         copy_ms: 1000,
+        behind_ms_max: None,
         keep_ms: None,
         sizes: ObjectSizes {
             segment: 2048,
@@ -174,7 +175,7 @@ fn seal_pages(head: &mut [u8], mut pages: &[u8]) -> Option<()> {
         Some(head.get(at..at + len)?.iter().fold(0, |sum, byte| (sum << 8) | usize::from(*byte)))
     };
     let after_text = |head: &[u8], at| Some(at + 2 + number(head, at, 2)?);
-    let at = after_text(head, 1)? + 40;
+    let at = after_text(head, 1)? + 50;
     let at = (0..number(head, at, 4)?).try_fold(at + 4, |at, _| after_text(head, at))?;
     let mut at = (0..number(head, at, 4)?).try_fold(at + 4, |at, _| after_text(head, at + 4))?;
     loop {
@@ -215,13 +216,23 @@ fn edited_objects(edits: &[u8]) -> Objects {
 }
 
 async fn restore(world: &Arc<World>) -> Result<bool, TieredError> {
-    let backup =
-        Backup::open((world.clone(), world.clone()), FOLDER, |_| None, ToolOptions::default())
-            .await?;
+    let backup = Backup::open(
+        (world.clone(), world.clone()),
+        ("memory:", FOLDER),
+        |_| None,
+        ToolOptions::default(),
+    )
+    .await?;
     let damage = backup.verify(Millis(0)..=Millis(i64::MAX), |_, _| ()).await;
     let _ = backup.plan(None, Some(START.plus(30)), false).await;
     let disk = Arc::new(SimDisk::new(0));
-    let target = RestoreTarget { options: store_options(), disk, topic_changes: |_| Vec::new() };
+    let target = RestoreTarget {
+        options: store_options(),
+        disk,
+        topic_changes: |_| Vec::new(),
+        is_read_only: false,
+        lease_ms: 0,
+    };
     backup.restore(&mut backup.plan(None, None, true).await?, target, |_, _, _| ()).await?;
     Ok(damage?.is_empty())
 }
