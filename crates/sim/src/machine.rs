@@ -21,7 +21,7 @@ use skua_node::{
 use skua_protocol::{Command, Millis, QueueId};
 use skua_proxy::ProxyNode;
 use skua_store::disk::{CrashKind, DiskFaults, SimDisk, SyncStall};
-use skua_store::{CorruptionPolicy, Store, StoreControl};
+use skua_store::{CorruptionPolicy, Disk, Store, StoreControl};
 use skua_tiered::ToolOptions;
 
 use crate::damage::{self, FileDamage};
@@ -389,7 +389,11 @@ impl Machine {
                 self.restart_after(1000);
             }
             // The first start of a store needs its object store.
-            ExitReason::CannotStart(why) if why.contains("the object store fails to") => {
+            ExitReason::CannotStart(why)
+                if why.contains("the object store fails to")
+                    || why.contains("the object store refuses to")
+                        && !self.host.disk.exists("/store/tieredStore".as_ref()) =>
+            {
                 self.end(CrashKind::Process, ShutdownKind::Killed);
                 self.restart_after(1000);
             }

@@ -73,6 +73,13 @@ impl Backup {
             !matches!(error, TieredError::Missing(_))
                 || indexed.is_none_or(|it| it.offset < name.to.offset)
         });
+        // A tip proves that the log went on up to the end of its index.
+        if let Some(newest) = backup.generations.last_mut() {
+            let is_later =
+                |it: &ObjectName| it.to.offset > newest.to().0 && it.time >= newest.last_stored();
+            let lost = backup.faults.iter().find(|(name, _)| is_later(name)).map(|it| it.1.clone());
+            newest.lost_end = newest.lost_end.take().or(lost);
+        }
         Ok(backup)
     }
 
@@ -83,6 +90,12 @@ impl Backup {
 
     pub(crate) fn reader(&self) -> ObjectReader {
         self.cache.reader()
+    }
+
+    /// Whether a master has copied later records since this backup was opened.
+    pub(crate) async fn has_grown(&self) -> Result<bool> {
+        let newest = |all: &[BackupGeneration]| all.iter().map(|it| it.last_stored()).max();
+        Ok(newest(&FolderScan::run(&self.cache).await?.generations) > newest(&self.generations))
     }
 
     pub(crate) fn claim_file(&self, disk: &Arc<dyn Disk>, root: &Path) -> ClaimFile {

@@ -10,6 +10,7 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use skua_protocol::Millis;
 use skua_store::Disk;
@@ -99,6 +100,8 @@ impl FolderClaims {
     /// The new state of a store. One without a claim belongs to the newest epoch.
     pub(crate) fn judge(&self, state: ClaimState) -> ClaimState {
         let own = match state {
+            // The restore of this store's master may not have been allowed to put its claim.
+            ClaimState::Unknown if self.sealed_at().is_some() => return state,
             ClaimState::Unknown => self.newest(),
             ClaimState::Holds(own) => own,
             settled => return settled,
@@ -197,13 +200,20 @@ pub(crate) struct ClaimKeeper {
     state: watch::Sender<ClaimState>,
     /// The state in the file. It is locked during a check.
     saved: tokio::sync::Mutex<ClaimState>,
+    /// The monotonic time at which this run has put the claim. `i64::MAX` while the folder lacks it.
+    put_at: AtomicI64,
 }
 
 impl ClaimKeeper {
     pub(crate) fn open(file: ClaimFile) -> Result<Self> {
         let state = file.read()?;
         file.check(state)?;
-        Ok(Self { file, state: watch::Sender::new(state), saved: state.into() })
+        Ok(Self {
+            file,
+            state: watch::Sender::new(state),
+            saved: state.into(),
+            put_at: i64::MIN.into(),
+        })
     }
 
     pub(crate) fn state(&self) -> ClaimState {
@@ -215,27 +225,31 @@ impl ClaimKeeper {
         if let ClaimState::Holds(claim) = self.state() { claim } else { Claim::default() }
     }
 
+    /// False if the folder lacks this store's claim, or has got it from this run after the monotonic `time`.
+    pub(crate) fn is_established(&self, time: Millis) -> bool {
+        self.put_at.load(Ordering::Relaxed) <= time.0 && self.state() != ClaimState::Claiming
+    }
+
     pub(crate) fn may_write(&self) -> bool {
         matches!(self.state(), ClaimState::Unknown | ClaimState::Claiming | ClaimState::Holds(_))
     }
 
-    /// Lists the claims, and fails if this store is fenced. A store joins an epoch only with a `log_end`,
-    /// because an empty replica may be waiting for the restore of its master. Returns this store's claim
-    /// if the folder lacks it.
+    /// Lists the claims, and fails if this store is fenced. Puts its claim if the folder lacks that. A store
+    /// joins an epoch only with a `log_end`, because an empty replica may be waiting for the restore of its
+    /// master. It begins one only in a folder that `is_own`.
     pub(crate) async fn check(
         &self,
         objects: &ObjectClient,
         log_end: Option<u64>,
-    ) -> Result<Option<Claim>> {
+        is_own: bool,
+    ) -> Result<()> {
         self.file.check(self.state())?;
         let mut saved = self.saved.lock().await;
         let claims = FolderClaims::list(objects).await?;
         let state = match (self.state(), log_end) {
-            (ClaimState::Unknown | ClaimState::Claiming, None) => return Ok(None),
-            (ClaimState::Claiming, Some(end)) => {
-                let claim = claims.next(0, end, objects.host.now());
-                claim.put(objects).await?;
-                ClaimState::Holds(claim)
+            (ClaimState::Unknown, None) => return Ok(()),
+            (ClaimState::Claiming, Some(end)) if is_own => {
+                ClaimState::Holds(claims.next(0, end, objects.host.now()))
             }
             (state, _) => claims.judge(state),
         };
@@ -252,7 +266,18 @@ impl ClaimKeeper {
         }
         self.state.send_replace(state);
         self.file.check(state)?;
-        Ok(Some(self.claim()).filter(|own| own.epoch > 0 && !claims.claims.contains(own)))
+        let own = self.claim();
+        let is_listed = own.epoch == 0 || claims.claims.contains(&own);
+        if !is_listed {
+            self.put_at.store(i64::MAX, Ordering::Relaxed);
+        }
+        // Reads must work without the right to put. The copy reports that it lacks this right.
+        if self.put_at.load(Ordering::Relaxed) == i64::MAX
+            && (is_listed || own.put(objects).await.is_ok())
+        {
+            self.put_at.store(objects.host.monotonic().0, Ordering::Relaxed);
+        }
+        Ok(())
     }
 
     /// Returns when this store may serve nobody any more.

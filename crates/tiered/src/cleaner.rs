@@ -66,7 +66,7 @@ impl ObjectCleaner {
             return Ok(());
         }
         // A broker that was frozen may have been replaced meanwhile.
-        claim.check(objects, Some(store.appended().0)).await?;
+        claim.check(objects, Some(store.appended().0), true).await?;
         let keep_ms = self.tiered.agree_on_retention(&self.source).await?;
         let tips = self.tiered.objects.tips().await?;
         self.prune_tips(chain, &tips).await?;

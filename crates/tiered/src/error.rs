@@ -12,8 +12,8 @@ pub enum TieredError {
     #[error("the object {0} is archived, and cannot be read")]
     Archived(String),
     #[error(
-        "the object {path} has format {format}, which this version of Skua cannot read. Skua 0.3.0 \
-         has written format 1. Use the version that has written it, or give tieredStoreUrl a new prefix"
+        "the object {path} has format {format}, which this version of Skua cannot read. Use \
+         the version that has written it, or give tieredStoreUrl a new prefix"
     )]
     Format { path: String, format: u8 },
     #[error("the objects that end at physical offset {0} are missing")]

@@ -111,9 +111,7 @@ impl FolderScan {
                 Err(error) if error.is_of_object() => {
                     self.faults.insert(last, error);
                     if self.faults.len() < UNREADABLE_INDEXES_MAX {
-                        let end = last.from.offset;
-                        let near = end.saturating_sub(COVERED_BYTES_MAX)..end;
-                        lasts.append(&mut last_indexes(cache, near).await?);
+                        lasts.append(&mut indexes_before(cache, last.from.offset).await?);
                     }
                 }
                 Err(error) => return Err(error),
@@ -229,6 +227,18 @@ async fn last_indexes(cache: &ObjectCache, offsets: Range<u64>) -> Result<Object
     let continued = BTreeSet::from_iter(listed.keys().map(|it| it.from));
     listed.retain(|it, _| !continued.contains(&it.to));
     Ok(listed)
+}
+
+/// The last indexes before a physical offset. The listing goes further back until it has one.
+async fn indexes_before(cache: &ObjectCache, end: u64) -> Result<ObjectListing> {
+    let mut len = COVERED_BYTES_MAX;
+    loop {
+        let found = last_indexes(cache, end.saturating_sub(len)..end).await?;
+        if !found.is_empty() || len >= end {
+            return Ok(found);
+        }
+        len = len.saturating_mul(16);
+    }
 }
 
 /// Looks for later objects that follow no other one, and whose master had stored all before them.

@@ -192,15 +192,16 @@ impl ObjectClient {
             loop {
                 let probe =
                     self.bucket.list(&format!("{}/{PROBE_FOLDER}", self.folder), all_names());
-                if within(host, RPC_TIMEOUT_MS, probe).await.is_none() {
+                let Some(probed) = within(host, RPC_TIMEOUT_MS, probe).await else {
                     return silent();
-                }
+                };
                 skua_coverage::mark!("a second transfer runs beside a late one");
-                wait_ms = wait_ms.saturating_mul(2);
-                match within(host, wait_ms, start()).await {
-                    Some(Err(BucketError::Failed(_))) => host.sleep(RPC_TIMEOUT_MS).await,
+                match within(host, wait_ms.saturating_mul(2), start()).await {
+                    Some(Err(BucketError::Failed(_))) if probed.is_ok() => {
+                        host.sleep(RPC_TIMEOUT_MS).await;
+                    }
                     Some(result) => return result,
-                    None => {}
+                    None => wait_ms = wait_ms.saturating_mul(2),
                 }
             }
         };

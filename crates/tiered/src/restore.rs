@@ -28,6 +28,8 @@ use crate::tiered_store::MarkerFile;
 const WRITE_CHUNK_BYTES: usize = 1 << 20;
 /// A restore first saves its objects in this folder of the new store, so that a second run can use them.
 const DOWNLOAD_FOLDER: &str = "restore";
+/// The marker of an unfinished restore has this text while the folders have no part of a store.
+const MARKER_TEXT: &str = "skua backup restore\n";
 
 /// The steps of a restore, in their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,7 +83,7 @@ impl Backup {
     /// Claims the folder for a complete store, and lets its broker start.
     async fn take_over(
         &self,
-        plan: &RestorePlan,
+        plan: &mut RestorePlan,
         folder: Arc<RestoreFolder>,
     ) -> Result<Option<TieredError>> {
         let (host, target) = (&*self.objects.host, &folder.target);
@@ -95,6 +97,13 @@ impl Backup {
                 Err(error) => return Err(error),
             }
             state = ClaimState::Holds(claim);
+            if plan.may_lack_end && self.has_grown().await? {
+                plan.losses.push(TieredError::Other(
+                    "a master has copied later messages during the restore. To get them, stop it, move \
+                     this store away, and restore again"
+                        .to_owned(),
+                ));
+            }
         }
         let file = self.claim_file(&target.disk, &target.options.root);
         let finish = move || {
@@ -189,18 +198,22 @@ impl RestoreFolder {
         // The first start makes the files of the timer, from the log and the progress in its tables.
         (options.is_copy, options.continues_import, options.timer) = (true, true, None);
         let (root, marker) = (&options.root, options.root.join(IMPORT_MARKER_FILE));
-        let note = format!("skua backup restore\n{:?}\n", Vec::from_iter(log_folders(options)));
-        if disk.read_text(&marker)?.is_none_or(|found| found != note) {
-            let contents = contents(&**disk, options)?;
+        let found = disk.read_text(&marker)?;
+        if found != Some(marker_of_writing(&**disk, options)) {
             // A crash may have left the temporary file of the marker.
-            let is_temporary =
-                |path: &Path| path != marker && path.file_stem() == marker.file_name();
-            if let Some((path, _)) = contents.iter().find(|(path, _)| !is_temporary(path)) {
+            let is_own = |path: &Path| match found.as_deref() {
+                _ if path != marker && path.file_stem() == marker.file_name() => true,
+                Some(text) if text.starts_with(MARKER_TEXT) => {
+                    path == marker || path == root.join(DOWNLOAD_FOLDER)
+                }
+                _ => false,
+            };
+            if let Some((path, _)) = contents(&**disk, options)?.iter().find(|it| !is_own(&it.0)) {
                 let folder = path.parent().unwrap_or(root).display();
                 return refuse(format!("{folder} is not empty. Move its content away first"));
             }
             disk.create_dir(root)?;
-            disk.replace(&marker, note.as_bytes())?;
+            disk.replace(&marker, MARKER_TEXT.as_bytes())?;
         }
         disk.create_dir(&root.join(DOWNLOAD_FOLDER))?;
         let Some(lock) = disk.lock(&root.join(DOWNLOAD_FOLDER).join("lock"))? else {
@@ -239,8 +252,11 @@ impl RestoreFolder {
         let mut available = 0;
         for folder in log_folders(options) {
             disk.create_dir(folder)?;
+            disk.sync_dir(folder)?;
             available += disk.space(folder)?.available;
         }
+        disk.sync_dir(&options.root)?;
+        disk.replace(&options.root.join(IMPORT_MARKER_FILE), MARKER_TEXT.as_bytes())?;
         // Each object is deleted when its records are in the log.
         let freed = if options.commit_log.starts_with(&options.root) { saved_bytes } else { 0 };
         let log_bytes = plan.to.0.next_multiple_of(plan.file_size) - plan.from.0;
@@ -258,6 +274,13 @@ impl RestoreFolder {
         }
         Ok(Vec::from_iter(wanted))
     }
+}
+
+/// The text of the marker while a restore writes its store. Only then may a second run delete what it finds,
+/// and only in the same folders, because an operator may have mounted a volume with another log since.
+fn marker_of_writing(disk: &dyn Disk, options: &StoreOptions) -> String {
+    let folders = log_folders(options).map(|folder| (folder, disk.identity(folder)));
+    format!("{MARKER_TEXT}{:?}\n", Vec::from_iter(folders))
 }
 
 fn log_folders(options: &StoreOptions) -> impl Iterator<Item = &PathBuf> {
@@ -286,7 +309,10 @@ struct RestoreWriter {
 
 impl RestoreWriter {
     fn create(folder: Arc<RestoreFolder>, from: PhysicalOffset, now: Millis) -> Result<Self> {
-        let store = Store::open(folder.target.options.clone(), folder.target.disk.clone(), now)?;
+        let RestoreTarget { options, disk, .. } = &folder.target;
+        let marker = marker_of_writing(&**disk, options);
+        disk.replace(&options.root.join(IMPORT_MARKER_FILE), marker.as_bytes())?;
+        let store = Store::open(options.clone(), disk.clone(), now)?;
         store.begin_at(from)?;
         let (deletions, batch_topics) = Default::default();
         Ok(Self { store, folder, deletions, batch_topics })

@@ -98,7 +98,9 @@ impl Backup {
         let begun = cuts.iter().map(|(nth, cut)| (&self.generations()[*nth], cut));
         let epoch =
             begun.filter(|(it, cut)| cut.offset > it.epoch_from).map(|(it, _)| it.epoch).max();
-        cuts.retain(|nth, _| Some(self.generations()[*nth].epoch) >= epoch);
+        // A generation without a writer has lost its last head, so its epoch is not known.
+        let may_be_newest = |it: &BackupGeneration| Some(it.epoch) >= epoch || it.writer.is_empty();
+        cuts.retain(|nth, _| may_be_newest(&self.generations()[*nth]));
         let Some((&nth, &cut)) = cuts.iter().max_by_key(|(_, cut)| cut.last_stored) else {
             return refuse(
                 "the object store has no record of this broker up to that moment".into(),

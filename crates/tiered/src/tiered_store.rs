@@ -197,8 +197,8 @@ impl TieredStore {
         mark.forget_final_copy(root)?;
         let is_own = async {
             let log_end = (!ownership.is_log_empty()).then(|| store.appended().0);
-            claim.check(&objects, log_end).await?;
-            ownership.prove().await
+            let is_own = ownership.prove().await?;
+            claim.check(&objects, log_end, is_own).await.map(|()| is_own)
         };
         let is_foreign = if disk.exists(&mark.path) {
             match within(&*host, STARTUP_TIMEOUT_MS, is_own).await {
@@ -265,6 +265,9 @@ impl TieredStore {
     /// `listed_at` is the monotonic time before the last listing of the claims.
     pub(crate) fn renew_lease(&self, listed_at: Millis) {
         let Some(lease_ms) = self.options.behind_ms_max else { return };
+        if !self.claim.is_established(self.objects.host.monotonic().plus(-lease_ms)) {
+            return;
+        }
         let behind_ms = self.state().behind_millis.unwrap_or(0) as i64;
         let since = listed_at.min(self.objects.host.monotonic().plus(-behind_ms));
         self.lease_end.store(since.plus(lease_ms).0, Ordering::Relaxed);
@@ -310,7 +313,9 @@ impl TieredStore {
     pub(crate) fn allow_deletions(&self) {
         let (catalog, log_start) =
             (self.catalog().unwrap_or_default(), self.store.min_physical_offset().0);
-        let end = catalog.indexes.end().map_or(0, |end| end.offset - 1);
+        // Nobody knows the indexes before one that cannot be read.
+        let end = catalog.indexes.end().filter(|_| catalog.fault.is_none());
+        let end = end.map_or(0, |end| end.offset - 1);
         let end = end.min(lock(&self.status).present_until);
         let damaged = self.objects.damaged().into_keys().filter(|it| it.to.offset > log_start);
         let until = damaged.map(|name| name.from.offset).fold(end, u64::min);

@@ -18,7 +18,7 @@ use skua_protocol::sync::lock;
 use crate::bucket::{Task, blocking};
 use crate::buffer::BufferPool;
 use crate::catalog::ObjectCatalog;
-use crate::claim::{Claim, ClaimState};
+use crate::claim::Claim;
 use crate::cleaner::ObjectCleaner;
 use crate::deletion_guard::DeletionGuard;
 use crate::error::{Result, TieredError, intact};
@@ -48,6 +48,8 @@ pub struct UploadWorker {
     next_listing: Millis,
     /// When the last listing of the claims has begun, on the same clock.
     claims_listed_at: Option<Millis>,
+    /// Whether the store had a log then, and so could join an epoch.
+    had_log: bool,
     /// This master has found only other logs in its folder.
     is_refused: bool,
 }
@@ -144,6 +146,7 @@ impl UploadWorker {
             rejected: BTreeSet::new(),
             next_listing: Millis(i64::MIN),
             claims_listed_at: None,
+            had_log: false,
             is_refused: false,
         }
     }
@@ -214,18 +217,15 @@ impl UploadWorker {
         }
         let is_lost = tiered.catalog().is_none() || is_master && self.open.is_none();
         let has_log = is_master || !tiered.ownership.is_log_empty();
-        let joins_epoch = has_log && tiered.claim.state() == ClaimState::Unknown;
+        let joins_epoch = has_log && !self.had_log;
         if is_lost || joins_epoch || host.monotonic() >= self.next_listing {
             let listed_at = host.monotonic();
             let log_end = has_log.then(|| tiered.store.appended().0);
-            let unlisted = tiered.claim.check(&tiered.objects, log_end).await?;
-            self.claims_listed_at = Some(listed_at);
+            tiered.claim.check(&tiered.objects, log_end, tiered.ownership.is_proven()).await?;
+            (self.claims_listed_at, self.had_log) = (Some(listed_at), has_log);
             self.find_catalog(is_master).await?;
             self.check_ownership(is_master).await?;
             if is_master {
-                if let Some(claim) = unlisted {
-                    claim.put(&tiered.objects).await?;
-                }
                 self.find_open_end().await?;
             }
             self.next_listing = host.monotonic().plus(tiered.options.copy_ms / 2);
@@ -311,8 +311,17 @@ impl UploadWorker {
         let mut candidates: Vec<_> = listed.keys().copied().filter(is_candidate).collect();
         // At a master, an index after a lost one comes last, so that the lost one is made again.
         let mut reached: BTreeSet<_> = starts.iter().map(|it| it.to).collect();
+        // An earlier run has made this index again under another name, but not the later ones.
+        let is_replaced = |it: &ObjectName| {
+            it.kind == ObjectKind::Index
+                && !listed.contains_key(it)
+                && candidates.iter().any(|other| (other.from, other.to) == (it.from, it.to))
+        };
+        let replaced = tiered.objects.damaged().into_keys().find(is_replaced).filter(|_| is_master);
         for ObjectName { from, to, .. } in &candidates {
-            if from.offset <= start || from.is_root() || reached.contains(from) {
+            if replaced.is_none_or(|it| to.offset <= it.to.offset)
+                && (from.offset <= start || from.is_root() || reached.contains(from))
+            {
                 reached.insert(*to);
             }
         }
@@ -327,7 +336,10 @@ impl UploadWorker {
                 continue;
             }
             match log.try_index(index, &starts, &known).await {
-                Ok(true) => return Ok(()),
+                Ok(true) => {
+                    replaced.into_iter().for_each(|it| tiered.objects.forget_damage(it));
+                    return Ok(());
+                }
                 Ok(false) if index.to.offset > start => drop(self.rejected.insert(index)),
                 Ok(false) => {}
                 // A master makes a damaged index again, from the one before it.
@@ -441,7 +453,9 @@ impl LocalLog {
 
     /// Like [`has_index`](Self::has_index), for an index whose head cannot be read.
     async fn has_listed_end(&self, index: ObjectName) -> Result<bool> {
-        let listed = self.tiered.objects.list(ObjectKind::Segment, index.offsets()).await?;
+        // The index may have only the filler of its file.
+        let from = index.from.offset - index.from.offset % self.tiered.store.commit_log_file_size();
+        let listed = self.tiered.objects.list(ObjectKind::Segment, from..index.to.offset).await?;
         self.has_end(&ObjectsByEnd::of(listed.into_keys()).chain_to(index.to)).await
     }
 

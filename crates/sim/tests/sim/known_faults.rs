@@ -81,7 +81,7 @@ const KNOWN_FAULTS: &[KnownFault] = &[
     },
     KnownFault {
         name: "a power cut before the first index stops the backup of a log whose first files are gone",
-        seed: Some(6949),
+        seed: Some(1000000006949),
         anomalies: &[FailedCommand],
         matches: |it| {
             it.plan.has(Feature::ExpiredStart)
@@ -243,7 +243,7 @@ const KNOWN_FAULTS: &[KnownFault] = &[
     },
     KnownFault {
         name: "a broker whose log was truncated at its first file serves no older messages",
-        seed: Some(31855),
+        seed: None,
         anomalies: &[FailedCommand],
         matches: |it| {
             it.says("OFFSET_TOO_SMALL")

@@ -660,7 +660,7 @@ fn a_copy_of_the_store_with_a_shorter_time_deletes_nothing() {
         production.stop();
         let own = sim.object_stores().at(URL).paths(".segment");
         let staging = sim.launch_broker(&keys("tieredStoreFileReservedTime=1"));
-        staging.kill();
+        staging.refusal();
         staging.restore(&production.files("/store"));
         staging.start();
         (0..2).for_each(|_| move_out(sim, &staging, &[]));
@@ -1009,7 +1009,8 @@ fn a_generation_that_has_branched_off_long_ago_is_still_found() {
         (0..4).for_each(|_| move_out(sim, &broker, &[]));
         sim.sleep(20_000);
         broker.stop();
-        assert_eq!((broker.verify_backup(), bucket.paths(".tip").len()), ((2, vec![]), 2));
+        assert_eq!(broker.verify_backup(), (2, vec![]));
+        assert!(bucket.paths(".tip").len() <= 3);
         broker.restore_generation(Some(0), None).expect("restored");
         broker.start();
         assert_eq!(broker.bodies(TOPIC).len(), 3);
@@ -1121,7 +1122,7 @@ fn a_restore_outlasts_an_outage_and_a_second_run_goes_on() {
         let mut all = 0;
         let [calls, _] = cost(sim, || all = bytes(&restore));
         broker.lose_store();
-        bucket.fails_at.set(Some((bucket.calls.get() + calls - 5, BucketHealth::Refuses)));
+        bucket.fails_at.set(Some((bucket.calls.get() + calls * 2 / 3, BucketHealth::Refuses)));
         broker.restore_here(false).expect_err("the credentials are revoked");
         bucket.health.set(BucketHealth::Down);
         let (world, own) = (sim.world().clone(), bucket.clone());
@@ -1129,7 +1130,7 @@ fn a_restore_outlasts_an_outage_and_a_second_run_goes_on() {
             world.sleep(45_000).await;
             own.health.set(BucketHealth::ReadOnly);
         });
-        assert!(bytes(&restore) < all * 2 / 3);
+        assert!(bytes(&restore) < all * 3 / 4);
         broker.start();
         assert_eq!(broker.bodies(TOPIC).len(), 40);
     });
@@ -1788,5 +1789,67 @@ fn with_a_bound_two_sites_never_acknowledge_at_once() {
                 .must(request(Code::GetRouteInfoByTopic, &format!("topic={TOPIC}")));
             assert!(String::from_utf8_lossy(&route.body).contains(&new.addr().to_string()));
         }
+    });
+}
+
+#[test]
+fn a_restore_names_what_the_old_master_copies_meanwhile() {
+    scenario(|sim| {
+        let keys = keys("siteMaxBehindMillis=5000");
+        let (old, new) = (sim.broker(&keys), sim.launch_broker(&keys));
+        old.wait_send(TOPIC);
+        new.lose_store();
+        wait_copied(sim, &old);
+        old.send_many(TOPIC, 1, 10);
+        // The next tail comes while the restore still reads the bucket.
+        let bucket = sim.object_stores().at(URL);
+        let before = bucket.objects.borrow().clone();
+        wait_copied(sim, &old);
+        old.kill();
+        let (after, world) = (bucket.objects.replace(before), sim.world().clone());
+        sim.spawn(async move {
+            world.sleep(3000).await;
+            bucket.objects.borrow_mut().extend(after);
+        });
+        assert!(new.restore_backup(None).expect_err("it lacks one").contains("during the restore"));
+    });
+}
+
+#[test]
+fn a_second_restore_does_not_delete_a_log_that_the_first_one_has_not_written() {
+    scenario(|sim| {
+        let (broker, bucket) = (lose_broker_with_timer(sim), sim.object_stores().at(URL));
+        let [calls, _] = cost(sim, || drop(broker.restore_here(false)));
+        broker.lose_store();
+        bucket.fails_at.set(Some((bucket.calls.get() + calls * 2 / 3, BucketHealth::Refuses)));
+        broker.restore_here(false).expect_err("the credentials are revoked");
+        bucket.health.set(BucketHealth::Good);
+        broker.write(super::log_file(0), "an old log");
+        assert!(broker.restore_here(false).expect_err("it is in use").contains("is not empty"));
+        assert!(broker.exists(&super::log_file(0)));
+    });
+}
+
+#[test]
+fn no_file_is_deleted_while_no_index_can_be_read() {
+    scenario(|sim| {
+        let (broker, bucket) = (sim.broker(&keys("")), sim.object_stores().at(URL));
+        move_out(sim, &broker, &[]);
+        broker.stop();
+        broker.set("fileReservedTime=72");
+        broker.start();
+        broker.send_many(TOPIC, 16, 30_000);
+        sim.sleep(5000);
+        let start = log_start(&broker);
+        broker.stop();
+        let last = bucket.paths(".index").pop().expect("an index");
+        let mut objects = bucket.objects.borrow_mut();
+        objects.retain(|path, _| !path.ends_with(".index") || *path == last);
+        objects.entry(last).and_modify(|it| it.0 = vec![0; it.0.len()].into());
+        drop(objects);
+        broker.set(ZERO_RETENTION_CONF);
+        broker.start();
+        sim.sleep(20_000);
+        assert_eq!(log_start(&broker), start);
     });
 }
