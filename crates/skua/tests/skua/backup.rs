@@ -297,7 +297,8 @@ fn a_stop_without_the_object_store_fails_and_the_restore_says_what_may_be_missin
     fs::rename(&away, &site.bucket).expect("a folder");
     let kept = site.broker.store().with_extension("kept");
     fs::rename(site.broker.store(), &kept).expect("a folder");
-    assert!(tiered::backup_ok(&site.broker, &["restore"]).contains("may be missing"));
+    let trial = tiered::backup_ok(&site.broker, &["restore", "--read-only"]);
+    assert!(trial.contains("may be missing"));
 
     // The advice of the error.
     fs::remove_dir_all(site.broker.store()).expect("a folder");

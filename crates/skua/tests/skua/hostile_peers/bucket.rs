@@ -230,7 +230,7 @@ async fn restore(world: &Arc<World>) -> Result<bool, TieredError> {
         options: store_options(),
         disk,
         topic_changes: |_| Vec::new(),
-        is_read_only: false,
+        is_read_only: true,
         lease_ms: 0,
     };
     backup.restore(&mut backup.plan(None, None, true).await?, target, |_, _, _| ()).await?;
