@@ -90,8 +90,17 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         },
     },
     KnownFault {
+        name: "a broker whose log is cut in its first file finds no index of it",
+        seed: Some(204671),
+        anomalies: &[NoConvergence, FailedCommand],
+        matches: |it| {
+            it.logged(EVER, 0, "the commit log is truncated")
+                && it.logged(EVER, 0, "has no index of this commit log")
+        },
+    },
+    KnownFault {
         name: "a damaged queue stays short if its saved bounds are damaged too",
-        seed: Some(9696),
+        seed: None,
         anomalies: &[NoRecovery],
         matches: |it| {
             it.says("the last copy: an intact message is not served")
@@ -109,7 +118,7 @@ const KNOWN_FAULTS: &[KnownFault] = &[
     },
     KnownFault {
         name: "a replica that copies the log again lacks the compacted messages of expired files",
-        seed: Some(95537),
+        seed: None,
         anomalies: &[LostMessage],
         matches: |it| {
             let is_compacted = |what: &EventKind| {
@@ -198,7 +207,7 @@ const KNOWN_FAULTS: &[KnownFault] = &[
     },
     KnownFault {
         name: "a thread with deadlines waits for a lock to heal the log after a failed read",
-        seed: Some(20123),
+        seed: None,
         anomalies: &[Panic],
         matches: |it| {
             let noted = |part| {
@@ -215,7 +224,7 @@ const KNOWN_FAULTS: &[KnownFault] = &[
     },
     KnownFault {
         name: "the thread for timers creates a file to heal a queue",
-        seed: Some(21866),
+        seed: None,
         anomalies: &[Panic],
         matches: |it| {
             it.says("`timer` has deadlines, and waits for the disk to create /store/consumequeue")
