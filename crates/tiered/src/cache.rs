@@ -21,7 +21,7 @@ use crate::objects::ObjectClient;
 /// The most calls of readers at a time, and the most that wait for their turn.
 const CONCURRENT_FETCHES_MAX: usize = 64;
 const QUEUED_FETCHES_MAX: usize = 1024;
-/// Nothing is fetched ahead beside so many calls, because a reader would wait behind it.
+/// No prefetch starts while this many calls are open, because prefetches would delay the readers.
 const PREFETCHES_MAX: usize = 2 * CONCURRENT_FETCHES_MAX;
 /// So many bytes come with the head of an index, because they have all rows of a small broker.
 const ROWS_WITH_HEAD_BYTES: u64 = 32 << 10;

@@ -2,7 +2,7 @@
 //! all earlier epochs. No call needs a condition, because two claims of one epoch fence each other.
 //!
 //! ```text
-//! claim/EPOCH-OFFSET-TIME.claim   at TIME, a store whose log ends at OFFSET has begun this epoch
+//! claim/EPOCH-OFFSET-TIME.claim   this epoch starts at TIME, with a log that ends at OFFSET
 //! claim/EPOCH-OFFSET-CRC.seal     this epoch has ended at this point, and all before it is copied
 //! ```
 //! Epoch 0 has no claim.

@@ -24,7 +24,7 @@ pub struct BackupGeneration {
     pub writer: String,
     /// The number of restores and claims before its last object. A higher one replaces a lower one.
     pub epoch: u16,
-    /// The physical offset at which that epoch has begun.
+    /// The physical offset at which that epoch starts.
     pub(crate) epoch_from: u64,
     pub(crate) indexes: IndexChain,
     /// The chain of segments and tails after the last index. It is not empty if there is no index.

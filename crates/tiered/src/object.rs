@@ -118,7 +118,7 @@ pub(crate) struct ObjectHeader {
     pub writer: String,
     /// The writer's `mappedFileSizeCommitLog`.
     pub file_size: u64,
-    /// The writer's epoch of the folder, and the physical offset at which that has begun.
+    /// The writer's epoch of the folder, and the physical offset at which that epoch starts.
     pub epoch: u16,
     pub epoch_from: u64,
     pub needs: Option<RestoreRequirement>,

@@ -95,9 +95,9 @@ impl Backup {
             }
         }
         // A broker that a restore has replaced can write some more objects before it notices that.
-        let begun = cuts.iter().map(|(nth, cut)| (&self.generations()[*nth], cut));
+        let pairs = cuts.iter().map(|(nth, cut)| (&self.generations()[*nth], cut));
         let epoch =
-            begun.filter(|(it, cut)| cut.offset > it.epoch_from).map(|(it, _)| it.epoch).max();
+            pairs.filter(|(it, cut)| cut.offset > it.epoch_from).map(|(it, _)| it.epoch).max();
         // A generation without a writer has lost its last head, so its epoch is not known.
         let may_be_newest = |it: &BackupGeneration| Some(it.epoch) >= epoch || it.writer.is_empty();
         cuts.retain(|nth, _| may_be_newest(&self.generations()[*nth]));

@@ -46,7 +46,7 @@ pub struct UploadWorker {
     rejected: BTreeSet<ObjectName>,
     /// When the bucket is listed next, on the monotonic clock.
     next_listing: Millis,
-    /// When the last listing of the claims has begun, on the same clock.
+    /// The monotonic time at which the last listing of the claims started.
     claims_listed_at: Option<Millis>,
     /// Whether the store had a log then, and so could join an epoch.
     had_log: bool,

@@ -66,7 +66,7 @@ pub(crate) struct VerifyArgs {
     /// since 1970
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     from: Option<Millis>,
-    /// Leave out the log files that were begun after this time
+    /// Leave out the log files that start after this time
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     to: Option<Millis>,
 }
