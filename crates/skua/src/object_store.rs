@@ -339,6 +339,10 @@ impl Bucket for ObjectStoreBucket {
                 && let Some(object) = listed.try_next().await?
             {
                 let name = object.location.filename().unwrap_or_default().to_owned();
+                // Some servers, such as Azurite, ignore where a listing should begin.
+                if name < names.start {
+                    continue;
+                }
                 if name < names.end {
                     let modified = Millis(object.last_modified.timestamp_millis());
                     objects.push(ListedObject { name, len: object.size, modified });
