@@ -134,7 +134,9 @@ fn run_to_end(cluster: &Rc<Cluster>, injector: &FaultInjector) -> bool {
         }
         // Each message may have to come from a slow object store.
         let limit_ms = DELIVERY_TIMEOUT_MS + 100 * history.events().len() as i64;
-        let reads = world.finish(limit_ms, auditor::read_all(cluster.clone())).flatten();
+        let read_all = || world.finish(limit_ms, auditor::read_all(cluster.clone())).flatten();
+        // The first read can meet a connection that a power cut has ended.
+        let reads = read_all().or_else(|| is_late.then(read_all).flatten());
         if is_late || reads.as_ref().is_some_and(|reads| has_all_messages(cluster, reads)) {
             let unread = (Anomaly::NoConvergence, "the master cannot be read".to_owned());
             if let Some((anomaly, details)) = unfinished.or(reads.is_none().then_some(unread)) {
