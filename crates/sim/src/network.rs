@@ -39,6 +39,8 @@ struct NetworkState {
     power: RefCell<BTreeMap<IpAddr, (u32, bool)>>,
     pipes: RefCell<Vec<Weak<dyn PipeFaults>>>,
     next_port: Cell<u16>,
+    /// Each packet needs at least this many milliseconds.
+    distance_ms: Cell<i64>,
     /// The answers of DNS.
     names: RefCell<BTreeMap<String, IpAddr>>,
 }
@@ -66,12 +68,18 @@ impl Network {
             power: RefCell::default(),
             pipes: RefCell::default(),
             next_port: Cell::new(20_000),
+            distance_ms: Cell::new(0),
             names: RefCell::default(),
         }))
     }
 
     pub fn set_name(&self, name: &str, host: IpAddr) {
         self.0.names.borrow_mut().insert(name.to_owned(), host);
+    }
+
+    /// Adds this many milliseconds to the delay of each packet.
+    pub fn set_distance(&self, ms: i64) {
+        self.0.distance_ms.set(ms);
     }
 
     /// The address that `host:port` stands for.
@@ -281,7 +289,8 @@ impl<T: 'static> Pipe<T> {
     }
 
     fn deliver(&self, packets: Vec<Packet<T>>) {
-        let at = self.world().now().plus(self.world().between(0, self.from.latency_ms));
+        let ms = self.network.0.distance_ms.get() + self.world().between(0, self.from.latency_ms);
+        let at = self.world().now().plus(ms);
         let is_known =
             self.network.boots(self.to) == self.boots.1 && !self.other.borrow().is_closed;
         if is_known {

@@ -111,6 +111,11 @@ impl Scenario {
         &self.0.site.ports.object_stores
     }
 
+    /// Adds this many milliseconds to the delay of each packet.
+    pub fn set_distance(&self, ms: i64) {
+        self.0.site.ports.network.set_distance(ms);
+    }
+
     pub fn now(&self) -> Millis {
         self.world().now()
     }

@@ -14,7 +14,9 @@ const BROKER_CONF: &str = "enableControllerMode=true allAckInSyncStateSet=true \
 
 pub struct ControllerCluster {
     sim: Scenario,
+    /// The first one of `controllers`.
     pub controller: Server,
+    pub controllers: Vec<Server>,
     /// In the order of their starts.
     pub brokers: Vec<Server>,
 }
@@ -24,13 +26,29 @@ impl Scenario {
     /// is the master.
     #[track_caller]
     pub fn controlled(&self, brokers: usize, keys: &str) -> ControllerCluster {
-        let conf = format!(
-            "controllerDLegerGroup=controllers\ncontrollerStorePath=/controller\n\
-             controllerDLegerSelfId=n0\ncontrollerDLegerPeers={}\nscanNotActiveBrokerInterval=500\n",
-            self.next_peers(1, port_of(ServerRole::Controller))
-        );
-        let controller = self.launch(ServerRole::Controller, conf, "");
-        let mut cluster = ControllerCluster { sim: self.clone(), controller, brokers: Vec::new() };
+        self.controlled_by(1, brokers, keys)
+    }
+
+    /// Like [`controlled`](Self::controlled), with a group of controllers.
+    #[track_caller]
+    pub fn controlled_by(
+        &self,
+        controllers: usize,
+        brokers: usize,
+        keys: &str,
+    ) -> ControllerCluster {
+        let peers = self.next_peers(controllers, port_of(ServerRole::Controller));
+        let launch = |nth| {
+            let conf = format!(
+                "controllerDLegerGroup=controllers\ncontrollerStorePath=/controller\n\
+                 controllerDLegerSelfId=n{nth}\ncontrollerDLegerPeers={peers}\n\
+                 scanNotActiveBrokerInterval=500\n"
+            );
+            self.launch(ServerRole::Controller, conf, "")
+        };
+        let controllers = Vec::from_iter((0..controllers).map(launch));
+        let (sim, controller) = (self.clone(), controllers[0].clone());
+        let mut cluster = ControllerCluster { sim, controller, controllers, brokers: Vec::new() };
         for count in 1..=brokers {
             cluster.add(keys);
             cluster.wait_in_sync(count);
@@ -42,7 +60,9 @@ impl Scenario {
 impl ControllerCluster {
     /// Starts another broker, and does not wait for it.
     pub fn add(&mut self, keys: &str) -> Server {
-        let keys = format!("{BROKER_CONF} controllerAddr={} {keys}", self.controller.addr());
+        let addrs =
+            Vec::from_iter(self.controllers.iter().map(|it| it.addr().to_string())).join(";");
+        let keys = format!("{BROKER_CONF} controllerAddr={addrs} {keys}");
         let broker = self.sim.launch_broker(&keys);
         self.brokers.push(broker.clone());
         broker
@@ -51,7 +71,7 @@ impl ControllerCluster {
     /// The controller's row for the brokers; null if it has none or does not answer.
     pub fn replicas(&self) -> Value {
         let asked = request(Code::ControllerGetSyncStateData, "").with_body(r#"["broker-a"]"#);
-        let answer = self.controller.try_call(asked);
+        let answer = self.controllers.iter().find_map(|it| it.try_call(asked.clone()));
         let table = answer.and_then(|answer| json::from_trusted::<Value>(&answer.body).ok());
         table.unwrap_or_default()["replicasInfoTable"]["broker-a"].clone()
     }

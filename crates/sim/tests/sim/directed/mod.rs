@@ -20,6 +20,7 @@ mod replication;
 mod rollout;
 mod scale;
 mod silence;
+mod sites;
 mod switch;
 mod waiting;
 
