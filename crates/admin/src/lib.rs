@@ -34,6 +34,7 @@ pub mod table;
 mod terminal;
 pub mod text;
 pub mod time;
+pub mod topic_copy;
 mod topics;
 pub mod verbs;
 

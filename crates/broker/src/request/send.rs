@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use skua_acl::ACCESS_KEY;
 use skua_config::Settings;
-use skua_protocol::body::TopicFilterType;
+use skua_protocol::body::{TopicConfig, TopicFilterType};
 use skua_protocol::message_id::offset_id;
 use skua_protocol::names::{self, HALF_TOPIC, RETRY_PREFIX};
 use skua_protocol::properties::{self, PROPERTIES_LEN_MAX, Properties, SENT_PROPERTIES_LEN_MAX};
@@ -139,6 +139,9 @@ impl SendRequest<'_> {
         broker.deletions.check_topic_stays(header.topic)?;
         let topic = self.topic(&settings, &header)?;
         let config = &topic.config;
+        if is_being_restored(config) && !names::is_system_group(header.producer_group) {
+            return Err(RequestError::TopicNotWritable(header.topic.to_string()).into());
+        }
         if header.queue_id >= config.write_queue_nums.get().max(config.read_queue_nums.get()) {
             return Err(RequestError::SendQueue {
                 queue: header.queue_id,
@@ -293,6 +296,7 @@ impl SendRequest<'_> {
         // The mapping of a static topic has chosen the queue, and consumers read no other.
         if let Some(priority) = message.priority
             && self.broker.tables.static_topics.get(header.topic).is_none()
+            && !is_being_restored(&topic.config)
         {
             target.queue = priority.min(topic.config.write_queue_nums.get() - 1).max(0);
         }
@@ -570,6 +574,12 @@ pub(crate) fn retry_limit(version: i32, asked: Option<i32>, of_group: i32) -> i3
 /// Java: a missing or empty value means yes.
 fn waits(value: Option<&str>) -> bool {
     value.is_none_or(|value| value.is_empty() || value.eq_ignore_ascii_case("true"))
+}
+
+/// `skua backup restore-topic` fills a topic in this state. It chooses the queues, and no producer with an old route
+/// may send between its messages.
+fn is_being_restored(config: &TopicConfig) -> bool {
+    config.write_queue_nums.get() == 0 && !config.is_readable()
 }
 
 #[cfg(test)]
