@@ -1017,8 +1017,8 @@ catalogue! {
             "其对象存储中有对象丢失或损坏。需要这些对象的消费者会收到错误。没有副本的文件会被保留，因此磁盘可能写满。",
         ],
         advice: [
-            "List them with `skua backup verify -c broker.conf`. Put them back from the versions of the bucket, or from another copy. If the master still has their files, let it copy them again. Otherwise, reset the offsets of the groups to a later message.",
-            "请用 `skua backup verify -c broker.conf` 列出这些对象，并从存储桶的历史版本或其他副本中恢复它们。如果主节点仍有对应的文件，请让它重新复制。否则请将消费组的位点重置到之后的消息。",
+            "List them with `skua backup verify -c broker.conf`. Put them back from the versions of the bucket, or from another copy. If the master still has their files, let it copy them again. If they are gone for good, run `skua backup accept-loss -c broker.conf`.",
+            "请用 `skua backup verify -c broker.conf` 列出这些对象，并从存储桶的历史版本或其他副本中恢复它们。如果主节点仍有对应的文件，请让它重新复制。如果它们已永久丢失，请运行 `skua backup accept-loss -c broker.conf`。",
         ],
         help: "docs/run/object-store.md#troubleshooting",
         hidden_by: &[Equal],
@@ -1055,6 +1055,22 @@ catalogue! {
         ],
         help: "docs/run/object-store.md#troubleshooting",
         hidden_by: &[Peer(&BROKER_DUPLICATE)],
+    }
+    OBJECT_STORE_EXPIRING = "object-store-expiring", Broker, [Warning] {
+        label: ["a shorter retention time will delete objects", "保留时间缩短，对象将被删除"],
+        risk: [
+            "From {at} on, {of} deletes all messages that are older than {keep} from its object store",
+            "从 {at} 起，{of} 将从对象存储中删除所有早于 {keep} 的消息",
+        ],
+        why: [
+            "A topic with a long `reserve.time` was deleted, or a retention time has become shorter. The first deletion takes {bytes} of the commit log. After that, no restore can bring these messages back.",
+            "某个 `reserve.time` 较长的主题已被删除，或保留时间已缩短。首次删除将涉及 {bytes} 的 CommitLog。此后这些消息将无法恢复。",
+        ],
+        advice: [
+            "If that is a mistake, set the longer time again, or bring the topic back with `skua backup restore-topic`. Otherwise, this finding ends at that time.",
+            "如果这是误操作，请重新设置较长的保留时间，或用 `skua backup restore-topic` 恢复该主题。否则，此问题将在该时间自动消失。",
+        ],
+        help: "docs/run/object-store.md#grace-period-for-a-shorter-retention",
     }
 
     // Topics

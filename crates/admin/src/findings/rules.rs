@@ -504,6 +504,12 @@ impl<'a> HealthRules<'a> {
         if let Some(other) = &state.other_writer {
             self.add_for(&OBJECT_STORE_SHARED, broker).with("other", TemplateValue::plain(other));
         }
+        if let Some(shorter) = state.shorter_retention {
+            self.add_for(&OBJECT_STORE_EXPIRING, broker)
+                .with("at", TemplateValue::Time(shorter.at))
+                .with("keep", TemplateValue::Seconds(shorter.keep_millis / 1000))
+                .with("bytes", TemplateValue::Bytes(shorter.bytes as i64));
+        }
     }
 
     /// The deleted messages that no group of the snapshot shows.

@@ -600,6 +600,8 @@ fn a_late_copy_damaged_objects_and_another_writer_are_reported() {
     let shared = with_object_store(|it| it.other_writer = Some("10.0.0.7:10911".into()));
     assert_eq!(told(&shared), [(Severity::Warning, "object-store-other-writer")]);
     assert!(one(&shared).what().contains("10.0.0.7:10911"));
+    let expiring = with_object_store(|it| it.shorter_retention = Some(Default::default()));
+    assert_eq!(told(&expiring), [(Severity::Warning, "object-store-expiring")]);
 }
 
 #[test]

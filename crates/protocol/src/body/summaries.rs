@@ -312,10 +312,24 @@ pub struct TieredState {
     pub failing_millis: u64,
     /// The address of another master that writes another log under the same names.
     pub other_writer: Option<String>,
+    /// Set at a master during the days before a shorter retention time takes effect.
+    pub shorter_retention: Option<ShorterRetention>,
     /// The bytes of the log that consumers can read from the object store.
     pub stored_bytes: u64,
     /// These count from the start of the broker.
     pub requests: TieredRequests,
+}
+
+/// What a shorter retention time will delete in an object store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct ShorterRetention {
+    /// When the deletion begins, in milliseconds since 1970.
+    pub at: i64,
+    /// The bytes of the log that are deleted then.
+    pub bytes: u64,
+    /// The new retention time.
+    pub keep_millis: i64,
 }
 
 /// The calls to an object store.
