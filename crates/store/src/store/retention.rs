@@ -33,6 +33,10 @@ const QUEUES_PER_STEP: usize = 256;
 const TOPICS_PER_STEP: usize = 32;
 /// Pause of the copying of timer messages, if they fill most of the log.
 const RELOCATION_BACKOFF_MS: i64 = 3_600_000;
+/// With an object store, a timer message is stored again when this many files of the log follow it.
+const TIMER_DISTANCE_FILES: u64 = 4;
+/// These copies get at most one of this many bytes of the log.
+const LOG_BYTES_PER_RELOCATED_BYTE: u64 = 16;
 
 /// The broker's part in the deletion of a log file. The files thread calls it.
 pub trait ExpiryWatcher: Send + Sync {
@@ -118,6 +122,7 @@ struct RetentionProgress {
     next_queue_file: Millis,
     forecast: GrowthForecast,
     relocation: TimerRelocation,
+    relocation_budget: RelocationBudget,
     next_space_warning: Millis,
     next_failure_warning: Millis,
 }
@@ -130,6 +135,24 @@ struct TimerRelocation {
     len: u64,
     bytes_before: u64,
     began: Millis,
+}
+
+/// A token bucket for the copies of timer messages. The growth of the log fills it.
+#[derive(Clone, Copy, Debug, Default)]
+struct RelocationBudget {
+    /// The log must reach this offset before the next copy.
+    empty_until: u64,
+    /// The timer's copied bytes at the last look.
+    relocated_bytes: u64,
+}
+
+impl RelocationBudget {
+    /// The bytes that may be copied now. The log before `from` adds none.
+    fn available(&mut self, from: u64, appended: u64, relocated_bytes: u64) -> u64 {
+        let spent = relocated_bytes - std::mem::replace(&mut self.relocated_bytes, relocated_bytes);
+        self.empty_until = self.empty_until.max(from) + spent * LOG_BYTES_PER_RELOCATED_BYTE;
+        appended.saturating_sub(self.empty_until) / LOG_BYTES_PER_RELOCATED_BYTE
+    }
 }
 
 impl Retention {
@@ -160,6 +183,7 @@ impl Retention {
             next_queue_file: now,
             forecast: GrowthForecast::default(),
             relocation: TimerRelocation::default(),
+            relocation_budget: RelocationBudget::default(),
             next_space_warning: now,
             next_failure_warning: now,
         };
@@ -376,6 +400,7 @@ impl Store {
         if self.failure().is_some() {
             return next;
         }
+        self.relocate_old_timers(&mut progress.relocation_budget);
         if let Err(cause) = self.delete_log_file(progress, &rules, verdict, now)
             && now >= progress.next_failure_warning
         {
@@ -397,6 +422,23 @@ impl Store {
             }
         }
         next
+    }
+
+    /// Keeps waiting timer messages near the end of the log, because a restore from an object store downloads
+    /// the log from the oldest one on.
+    fn relocate_old_timers(&self, budget: &mut RelocationBudget) {
+        let Some(timer) = self.timer.as_ref().filter(|_| self.retention.is_tiered()) else {
+            return;
+        };
+        // The deletion of a file asks for copies without a limit.
+        if *lock(&self.retention.kept_for) == Some(RetentionReason::Timers) || self.lacks_space() {
+            return;
+        }
+        let (appended, size) = (self.log.appended(), self.log.file_size());
+        let end = (appended / size).saturating_sub(TIMER_DISTANCE_FILES) * size;
+        if end > self.log.min() {
+            timer.try_relocate_before(end, |copied| budget.available(end, appended, copied));
+        }
     }
 
     /// Deletes the oldest log file if it is due.
@@ -655,6 +697,19 @@ mod tests {
     use super::*;
     use crate::disk::{DiskFaults, SimDisk};
     use crate::{FileSize, StoreOptions};
+
+    #[test]
+    fn copies_of_timers_get_only_their_share_of_the_log() {
+        let (mut budget, mut appended, mut copied) = (RelocationBudget::default(), 0_u64, 0);
+        for _ in 0..1000 {
+            appended += 1600;
+            let available = budget.available(appended.saturating_sub(32_000), appended, copied);
+            // A step can copy more than is available.
+            let step = available.next_multiple_of(250);
+            (appended, copied) = (appended + step, copied + step);
+        }
+        assert!((appended / 20..=appended / 16 + 250).contains(&copied), "{copied} of {appended}");
+    }
 
     #[test]
     fn the_emptiest_folder_of_the_log_counts() {

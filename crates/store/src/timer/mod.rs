@@ -169,7 +169,9 @@ struct TimerWorkerState {
     relocated_until: u64,
     /// The waiting messages before this physical offset must be stored again.
     relocate_before: u64,
+    /// The bytes that were stored again since the start, and the sum at which that stops.
     relocated_bytes: u64,
+    relocated_bytes_max: u64,
     /// No unit before this position of the timer log waits.
     waiting_from: u64,
     /// The messages after the checkpoint that already have units in slots that are not delivered:

@@ -203,6 +203,7 @@ impl Timer {
             relocated_until: if is_ahead { 0 } else { relocated_until },
             relocate_before: 0,
             relocated_bytes: 0,
+            relocated_bytes_max: u64::MAX,
             waiting_from: 0,
             recovered,
             rewind_to: None,

@@ -1,4 +1,5 @@
-//! Stores waiting timer messages again, so that their file of the commit log can be deleted.
+//! Stores waiting timer messages again, so that their file of the commit log can be deleted, and so that a
+//! restore need not download it.
 //!
 //! A master copies them in the order of the log. Each copy names the physical offset of its
 //! original. So one number says which units no longer count (`TimerWorkerState::relocated_until`), and every
@@ -7,7 +8,7 @@
 use skua_protocol::Millis;
 use skua_protocol::properties::CRC32;
 use skua_protocol::record::{NewRecord, Record};
-use skua_protocol::sync::lock;
+use skua_protocol::sync::{lock, try_lock};
 
 use super::layout::TimerUnit;
 use super::moved::INVALID_PHYSICAL_OFFSET;
@@ -51,8 +52,20 @@ impl Timer {
 
     /// Asks a master to copy the messages that wait before the physical offset `end`.
     pub(crate) fn relocate_before(&self, end: u64) {
-        lock(&self.work).relocate_before = end;
+        let mut work = lock(&self.work);
+        (work.relocate_before, work.relocated_bytes_max) = (end, u64::MAX);
         self.wanted.wake();
+    }
+
+    /// Like [`relocate_before`](Self::relocate_before), but does not wait for a busy timer. `budget` gets the
+    /// bytes that were copied since the start. The copy stops after the step in which it has used the result.
+    pub(crate) fn try_relocate_before(&self, end: u64, budget: impl FnOnce(u64) -> u64) {
+        let Some(mut work) = try_lock(&self.work) else { return };
+        if lock(&self.shared).wheel.unread_slots() > 0 {
+            work.relocate_before = end;
+            work.relocated_bytes_max = work.relocated_bytes + budget(work.relocated_bytes);
+            self.wanted.wake();
+        }
     }
 
     /// The bytes that were copied since the start.
@@ -129,7 +142,8 @@ impl Timer {
         messages: &dyn TimerMessageStore,
         now: Millis,
     ) -> DiskResult<bool> {
-        if work.relocate_before == 0 || !self.may_relocate(work, messages, now)? {
+        let is_asked = work.relocate_before > 0 && work.relocated_bytes < work.relocated_bytes_max;
+        if !is_asked || !self.may_relocate(work, messages, now)? {
             return Ok(false);
         }
         let end = work.relocate_before;

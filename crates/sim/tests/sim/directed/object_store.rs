@@ -1097,11 +1097,11 @@ fn the_copy_goes_on_although_all_older_objects_are_archived() {
     });
 }
 
-/// Loses a broker whose restore needs all its files, because a timer waits in the first one.
-fn lose_broker_with_timer(sim: &Scenario) -> Server {
+/// Loses a broker whose restore needs all its files, because a delayed message waits in the first one.
+fn lose_broker_with_delay(sim: &Scenario) -> Server {
     sim.object_stores().sizes.set(Some(ObjectSizes { segment: 40_000, ..uncompressed() }));
     let broker = sim.broker(COPIES);
-    broker.must(message("timers", 0, "waits", "TIMER_DELAY_MS=86400000"));
+    broker.must(message("delays", 0, "waits", "DELAY=18"));
     broker.send_many(TOPIC, 40, 30_000);
     sim.sleep(5000);
     wait_copied(sim, &broker);
@@ -1110,9 +1110,32 @@ fn lose_broker_with_timer(sim: &Scenario) -> Server {
 }
 
 #[test]
+fn a_waiting_timer_does_not_make_a_restore_download_all_later_files() {
+    scenario(|sim| {
+        let broker = sim.broker(COPIES);
+        for nth in 0..40 {
+            broker.must(message("timers", 0, nth.to_string(), "TIMER_DELAY_MS=86400000"));
+            broker.send_many(TOPIC, 4, 30_000);
+            sim.sleep(sim.world().pick(&[0, 700]));
+        }
+        sim.sleep(5000);
+        wait_copied(sim, &broker);
+        let end = broker.inside().store.appended().0;
+        broker.restore_backup(None).expect("restored");
+        broker.start();
+        assert!(end - log_start(&broker) < 8 * LOG_FILE_BYTES, "{}..{end}", log_start(&broker));
+        broker.set_clock_error(DAY + HOUR);
+        sim.until("the timers", || broker.max_offset("timers") >= Some(40));
+        sim.sleep(5000);
+        assert_eq!(BTreeSet::from_iter(broker.bodies("timers")).len(), 40);
+        assert_eq!(broker.max_offset("timers"), Some(40));
+    });
+}
+
+#[test]
 fn a_restore_outlasts_an_outage_and_a_second_run_goes_on() {
     scenario(|sim| {
-        let (broker, bucket) = (lose_broker_with_timer(sim), sim.object_stores().at(URL));
+        let (broker, bucket) = (lose_broker_with_delay(sim), sim.object_stores().at(URL));
         let bytes = |work: &dyn Fn()| {
             let before = bucket.downloaded.get();
             work();
@@ -1142,7 +1165,7 @@ fn a_restore_goes_around_a_lost_object_only_if_it_is_told_to() {
         [(5, true, "begins at"), (5, false, "begins at"), (37, true, "ends at")]
     {
         scenario(|sim| {
-            let (broker, bucket) = (lose_broker_with_timer(sim), sim.object_stores().at(URL));
+            let (broker, bucket) = (lose_broker_with_delay(sim), sim.object_stores().at(URL));
             let path = bucket.paths(".segment").remove(nth);
             let (content, time) = bucket.objects.borrow_mut().remove(&path).expect("it is listed");
             if is_damaged {
@@ -1818,7 +1841,7 @@ fn a_restore_names_what_the_old_master_copies_meanwhile() {
 #[test]
 fn a_second_restore_does_not_delete_a_log_that_the_first_one_has_not_written() {
     scenario(|sim| {
-        let (broker, bucket) = (lose_broker_with_timer(sim), sim.object_stores().at(URL));
+        let (broker, bucket) = (lose_broker_with_delay(sim), sim.object_stores().at(URL));
         let [calls, _] = cost(sim, || drop(broker.restore_here(false)));
         broker.lose_store();
         bucket.fails_at.set(Some((bucket.calls.get() + calls * 2 / 3, BucketHealth::Refuses)));
