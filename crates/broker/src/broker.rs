@@ -19,6 +19,7 @@ mod owners;
 mod queues;
 pub(crate) mod registering;
 pub(crate) mod replication;
+mod restored;
 mod revive;
 mod role_change;
 pub(crate) mod scheduled_tasks;

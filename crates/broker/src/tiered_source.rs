@@ -8,6 +8,7 @@ use skua_protocol::record::Record;
 use skua_tiered::{TopicChange, UploadSource};
 
 use crate::broker::Broker;
+use crate::broker::deletion::{DELETION_QUEUE_ID, started_topics};
 use crate::broker::expiry::ExpiryTracker;
 use crate::broker::messages::reserve_ms;
 use crate::table_change::MetadataRecord;
@@ -43,6 +44,12 @@ pub fn snapshot_position(record: &Record<'_>) -> Option<u64> {
 
 /// The changes of topics in a record of the tables.
 pub fn topic_changes(record: &Record<'_>) -> Vec<(String, TopicChange)> {
+    if record.queue_id() == DELETION_QUEUE_ID.0 as i32 {
+        return started_topics(record)
+            .into_iter()
+            .map(|it| (it, TopicChange::DeletionStarted))
+            .collect();
+    }
     // Most records have only offsets, and are not worth parsing.
     if record.queue_id() != METADATA_QUEUE_ID.0 as i32
         || memchr::memmem::find(record.body(), b"\"topics\"").is_none()

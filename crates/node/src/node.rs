@@ -58,6 +58,8 @@ pub struct NodeOptions {
     pub store_host: SocketAddr,
     /// The address that name servers give to clients, as `host:port`.
     pub address: String,
+    /// False for a broker that only a tool reads. It has no port for slaves, and follows no master.
+    pub replicates: bool,
 }
 
 /// What the ports for clients need.
@@ -95,7 +97,7 @@ impl BrokerNode {
     /// If the error is [`RestartRequired`](raft::RestartRequired), the caller starts the process again.
     pub async fn start<Ports>(
         runtime: &Runtime,
-        NodeOptions { mut settings, store_host, address }: NodeOptions,
+        NodeOptions { mut settings, store_host, address, replicates }: NodeOptions,
         open_ports: impl AsyncFnOnce(ServingContext<'_>) -> anyhow::Result<Ports>,
     ) -> anyhow::Result<(Self, Ports)> {
         let auth = PeerAuth::of(&settings)?;
@@ -313,7 +315,7 @@ impl BrokerNode {
         let ports = open_ports(serving).await?;
 
         let (mut replication, mut member, mut switch) = (None, None, None);
-        if let Some(set) = replica_set {
+        if let Some(set) = replica_set.as_ref().filter(|_| replicates) {
             replication =
                 Some(Replication::start(&parts, set, epoch_log.clone(), lacks.zip(claim))?);
             if let Some(log) = epoch_log {

@@ -22,7 +22,7 @@ use skua_protocol::{Command, Millis, QueueId};
 use skua_proxy::ProxyNode;
 use skua_store::disk::{CrashKind, DiskFaults, SimDisk, SyncStall};
 use skua_store::{CorruptionPolicy, Disk, Store, StoreControl};
-use skua_tiered::ToolOptions;
+use skua_tiered::{Backup, ToolOptions};
 
 use crate::damage::{self, FileDamage};
 use crate::disk::CallFault;
@@ -296,7 +296,8 @@ impl Machine {
         if release == Release::NextWithNewFormat || *planted == Some(InjectedBug::NewFormatAtOnce) {
             settings.broker.format_version = settings.format_version_max;
         }
-        let options = NodeOptions { settings, store_host: addr, address: addr.to_string() };
+        let options =
+            NodeOptions { settings, store_host: addr, address: addr.to_string(), replicates: true };
         let open_ports = async |serving: ServingContext<'_>| {
             let server = ports.serve(process, addr.port(), serving.broker.clone(), *planted);
             // Other threads serve requests while the start goes on.
@@ -528,6 +529,12 @@ impl Machine {
         let mut plan = backup.plan(generation, time, skips_damage).await?;
         backup.restore(&mut plan, restore_target(&runtime, &settings)?, |_, _, _| {}).await?;
         Ok(plan.losses.iter().map(ToString::to_string).collect())
+    }
+
+    /// Opens the backup, as each `skua backup` command does.
+    pub async fn backup(&self) -> anyhow::Result<Backup> {
+        let (runtime, settings) = self.tool();
+        open_backup(&runtime, &settings, ToolOptions::default()).await
     }
 
     /// Does what `skua backup seal` does.

@@ -55,7 +55,7 @@ pub(crate) enum CliCommand {
     /// Move a RocketMQ cluster to Skua
     #[command(subcommand)]
     Migrate(MigrateCommand),
-    /// List, verify, try and restore the copy of a broker in its object store
+    /// List, verify, try, repair and restore the copy of a broker in its object store
     #[command(subcommand)]
     Backup(crate::tools::backup::BackupCommand),
     /// Measure a server, or the store on a disk

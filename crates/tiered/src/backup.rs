@@ -7,6 +7,8 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use skua_protocol::Millis;
+use skua_protocol::names::METADATA_TOPIC;
+use skua_protocol::record::Record;
 use skua_store::Disk;
 
 use crate::bucket::{Bucket, TieredRuntime};
@@ -18,7 +20,7 @@ use crate::name::{ObjectKind, ObjectName, ObjectsByEnd};
 use crate::objects::ObjectClient;
 use crate::options::{ObjectSizes, SnapshotPosition, ToolOptions};
 use crate::restore_plan::refuse;
-use crate::segment::point_at;
+use crate::segment::{entries, point_at};
 use crate::tiered_store::MarkerFile;
 
 /// The most heads that a tool fetches at a time.
@@ -195,6 +197,20 @@ impl Backup {
         Ok(self.segments_in(generation, offset..offset + 1).await?.pop())
     }
 
+    /// Gives the records of the tables in a segment to `visit`, the newest first, until that returns a value.
+    pub(crate) async fn find_table_change<T>(
+        &self,
+        segment: ObjectName,
+        mut visit: impl FnMut(&Record<'_>) -> Option<T>,
+    ) -> Result<Option<T>> {
+        let pages =
+            self.objects.head(segment).await?.pages_of_topics(METADATA_TOPIC..=METADATA_TOPIC);
+        let pages = self.objects.pages(segment, &pages).await?;
+        let all = pages.iter().flat_map(|page| entries(segment, page));
+        let own = Vec::from_iter(all.filter(|it| it.topic == METADATA_TOPIC));
+        Ok(own.iter().rev().filter_map(|it| Record::parse(it.bytes).ok()).find_map(|it| visit(&it)))
+    }
+
     /// Reads the objects of every generation that have records of these store times, and plans restores.
     /// Returns the missing and damaged objects, and the generations that cannot be restored. `progress` gets
     /// the bytes of the logs that are checked, and the bytes of all.
@@ -213,14 +229,7 @@ impl Backup {
             // Now, because a running master soon replaces the tails.
             refusals.extend(self.oldest_moment(nth).await?.err().filter(|_| !may_have_expired));
             faults.extend(generation.lost_end.clone());
-            let (indexes, reader) = (&generation.indexes, self.reader());
-            let before = intact(indexes.last_where(&reader, |it| it.time < *times.start()).await)?;
-            let within = intact(indexes.last_where(&reader, |it| it.time <= *times.end()).await)?;
-            let from = before.flatten().map_or(generation.from().0, |it| it.to.offset);
-            // The index after those also has records of the last time.
-            let last = within.map_or(u64::MAX, |it| it.map_or(from, |it| it.to.offset));
-            ranges
-                .push((generation, from..last.saturating_add(1).min(generation.to().0).max(from)));
+            ranges.push((generation, self.offsets_of(generation, &times).await?));
         }
         let (mut done, all) = (0, ranges.iter().map(|(_, it)| it.end - it.start).sum());
         for (nth, (generation, offsets)) in ranges.iter().enumerate().rev() {
@@ -242,6 +251,21 @@ impl Backup {
         Ok(faults)
     }
 
+    /// The physical offsets of the indexes and later objects that have records of these store times.
+    pub(crate) async fn offsets_of(
+        &self,
+        generation: &BackupGeneration,
+        times: &RangeInclusive<Millis>,
+    ) -> Result<Range<u64>> {
+        let (indexes, reader) = (&generation.indexes, self.reader());
+        let before = intact(indexes.last_where(&reader, |it| it.time < *times.start()).await)?;
+        let within = intact(indexes.last_where(&reader, |it| it.time <= *times.end()).await)?;
+        let from = before.flatten().map_or(generation.from().0, |it| it.to.offset);
+        // The index after those also has records of the last time.
+        let last = within.map_or(u64::MAX, |it| it.map_or(from, |it| it.to.offset));
+        Ok(from..last.saturating_add(1).min(generation.to().0).max(from))
+    }
+
     /// The next indexes from `at` on with their segments, without those that a newer generation has.
     async fn next_batch(
         &self,
@@ -253,6 +277,7 @@ impl Backup {
     ) -> Result<Vec<ObjectName>> {
         let (reader, mut batch) = (self.reader(), Vec::new());
         'indexes: for _ in 0..INDEXES_PER_BATCH {
+            *at = generation.indexes.lost_at(*at).map_or(*at, |lost| lost.end);
             let index = match generation.indexes.containing(&reader, *at).await {
                 Ok(Some(index)) if *at < end => index,
                 Ok(_) => {
@@ -262,7 +287,7 @@ impl Backup {
                 // Several lost indexes hide those before them. The check goes on at one that is known.
                 Err(error) if error.is_of_object() => {
                     faults.push(error);
-                    *at = generation.indexes.next_known(&reader, *at).await?;
+                    *at = generation.indexes.next_known(&reader, *at).await?.from.offset;
                     continue;
                 }
                 Err(error) => return Err(error),
@@ -275,7 +300,9 @@ impl Backup {
                 }
             }
             batch.push(index);
-            batch.extend(intact(self.segments_of(index).await)?.unwrap_or_default());
+            let segments = intact(self.segments_of(index).await)?.unwrap_or_default().into_iter();
+            batch
+                .extend(segments.filter(|it| generation.indexes.lost_at(it.from.offset).is_none()));
         }
         Ok(batch)
     }

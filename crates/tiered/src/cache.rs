@@ -15,7 +15,7 @@ use tokio::sync::Semaphore;
 
 use crate::error::{Result, TieredError};
 use crate::name::{ObjectKind, ObjectName};
-use crate::object::{ObjectHeader, PageKind, PageLocation};
+use crate::object::{ObjectHeader, PageKind, PageLocation, slots};
 use crate::objects::ObjectClient;
 
 /// The most calls of readers at a time, and the most that wait for their turn.
@@ -261,6 +261,36 @@ impl ObjectReader {
     ) -> Result<Bytes> {
         let page = number.and_then(|it| head.pages.get(it)).ok_or_else(|| self.damaged(name))?;
         self.page(name, page.location).await
+    }
+
+    /// The numbers in the slots of an object that have this key, ascending.
+    pub(crate) async fn numbers(
+        &self,
+        name: ObjectName,
+        kind: PageKind,
+        key: u32,
+    ) -> Result<Vec<usize>> {
+        let (head, mut numbers) = (self.head(name).await?, Vec::new());
+        for number in head.pages_from(kind, |last| last.position < u64::from(key)) {
+            let page = self.nth_page(name, &head, Some(number)).await?;
+            numbers
+                .extend(slots(&page, key).take_while(|it| it.0 == key).map(|it| usize::from(it.1)));
+            if head.pages[number].last.position > u64::from(key) {
+                break;
+            }
+        }
+        Ok(numbers)
+    }
+
+    /// The segments of an index that have the hash of a key, newest first.
+    pub(crate) async fn segments_with(
+        self,
+        index: ObjectName,
+        hash: u32,
+    ) -> Result<Vec<ObjectName>> {
+        let numbers = self.numbers(index, PageKind::Keys, hash).await?;
+        let head = self.head(index).await?;
+        Ok(numbers.into_iter().rev().filter_map(|it| head.segments.get(it).copied()).collect())
     }
 
     pub(crate) fn has_head(&self, name: ObjectName) -> bool {

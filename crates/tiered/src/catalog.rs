@@ -36,7 +36,7 @@ impl TieredQueue {
 #[derive(Debug, Default)]
 pub(crate) struct ObjectCatalog {
     pub indexes: IndexChain,
-    /// The start objects of all generations, when the chain's own one was looked for.
+    /// The starts and accepted losses of all generations, when the chain's own ones were looked for.
     pub starts: Vec<ObjectName>,
     /// The rows of the last index.
     pub queues: Vec<TieredQueue>,
@@ -73,8 +73,8 @@ impl ObjectCatalog {
             state: row.state,
             kept_from: row.state.first,
         }));
-        let mut indexes = IndexChain::new(last, &head.links);
-        indexes.find_start(reader, &starts, known.indexes.expired()).await?;
+        let mut indexes = IndexChain::new(last, &head.links).continuing(&known.indexes);
+        indexes.read_start_folder(reader, &starts).await?;
         let valid_until = last.to.offset;
         let mut catalog = Self { indexes, starts, queues, fault: None, valid_until };
         let Some(start) = catalog.indexes.expired() else { return Ok(catalog) };

@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use crate::cache::ObjectReader;
 use crate::error::{Result, TieredError, intact};
-use crate::name::{LogPosition, ObjectName};
+use crate::name::{COVERED_BYTES_MAX, LogPosition, ObjectKind, ObjectName};
 use crate::object::IndexLink;
 
 /// Each level of links has `1 << LEVEL_BITS` of them.
@@ -25,6 +25,10 @@ pub(crate) struct IndexChain {
     known: Vec<IndexLink>,
     /// The start object before which the chain has expired.
     expired: Option<ObjectName>,
+    /// The ranges of physical offsets whose loss an operator has accepted. They ascend, and do not touch.
+    lost: Vec<Range<u64>>,
+    /// The indexes before these ranges. The lost indexes may have had the only links to them.
+    before_lost: Vec<ObjectName>,
 }
 
 impl IndexChain {
@@ -32,7 +36,7 @@ impl IndexChain {
     pub(crate) fn new(last: ObjectName, links: &[IndexLink]) -> Self {
         let number = links.last().map_or(0, |before| before.number.saturating_add(1));
         let known = links.iter().copied().chain([IndexLink { number, name: last }]).collect();
-        Self { known, expired: None }
+        Self { known, ..Self::default() }
     }
 
     /// The links for the index that follows the last one.
@@ -71,24 +75,81 @@ impl IndexChain {
         self.last().map(|last| last.to)
     }
 
-    /// Takes the last one of the sorted `starts` that lies on this chain. `known` is one that does.
-    pub(crate) async fn find_start(
+    pub(crate) fn lost(&self) -> &[Range<u64>] {
+        &self.lost
+    }
+
+    /// The accepted loss that has a physical offset.
+    pub(crate) fn lost_at(&self, offset: u64) -> Option<Range<u64>> {
+        let next = self.lost.partition_point(|it| it.end <= offset);
+        self.lost.get(next).filter(|it| it.contains(&offset)).cloned()
+    }
+
+    /// The parts of a range of physical offsets that are outside of all accepted losses.
+    pub(crate) fn without_lost(&self, offsets: Range<u64>) -> Vec<Range<u64>> {
+        let starts = [0].into_iter().chain(self.lost.iter().map(|it| it.end));
+        let ends = self.lost.iter().map(|it| it.start).chain([u64::MAX]);
+        let parts = starts.zip(ends).map(|(from, to)| from.max(offsets.start)..to.min(offsets.end));
+        parts.filter(|it| !it.is_empty()).collect()
+    }
+
+    /// Makes an index of this chain reachable without the links of later ones.
+    pub(crate) fn add_before_lost(&mut self, index: ObjectName) {
+        self.before_lost.push(index);
+    }
+
+    /// Takes over what an earlier chain of the same log has [found](Self::read_start_folder).
+    pub(crate) fn continuing(self, earlier: &Self) -> Self {
+        Self { known: self.known, ..earlier.clone() }
+    }
+
+    /// Takes the last start and all accepted losses that lie on this chain. `listed` is sorted.
+    pub(crate) async fn read_start_folder(
         &mut self,
         reader: &ObjectReader,
-        starts: &[ObjectName],
-        known: Option<ObjectName>,
+        listed: &[ObjectName],
     ) -> Result<()> {
-        self.expired = known;
-        for &start in starts.iter().rev() {
-            if known.is_some_and(|known| start.to.offset <= known.to.offset) {
-                break;
+        // The later objects first, because they make earlier indexes reachable.
+        for &name in listed.iter().rev() {
+            let expired_until = self.expired.map_or(0, |start| start.to.offset);
+            if name.to.offset <= expired_until {
+                continue;
             }
-            if intact(self.has_point(reader, start.to).await)? == Some(true) {
-                self.expired = Some(start);
-                break;
+            if name.kind == ObjectKind::Lost {
+                self.add_lost(reader, name).await?;
+            } else if intact(self.has_point(reader, name.to).await)? == Some(true) {
+                self.expired = Some(name);
             }
         }
         Ok(())
+    }
+
+    async fn add_lost(&mut self, reader: &ObjectReader, name: ObjectName) -> Result<()> {
+        let Range { start, end } = name.offsets();
+        let is_known = self.lost_at(start).is_some_and(|it| it.end >= end);
+        // The objects after a loss can be lost, too. Then only the later loss shows the chain.
+        if is_known || self.lost_at(end).is_none() && !self.has_boundary(reader, name.to).await? {
+            return Ok(());
+        }
+        let near = start.saturating_sub(COVERED_BYTES_MAX)..start;
+        let listed = reader.cache.objects.list(ObjectKind::Index, near).await?;
+        self.before_lost.extend(listed.into_keys().filter(|it| it.to == name.from));
+        let touching = self.lost.extract_if(.., |it| it.start <= end && start <= it.end);
+        let joined = touching.fold(start..end, |a, b| a.start.min(b.start)..a.end.max(b.end));
+        self.lost.insert(self.lost.partition_point(|it| it.start < start), joined);
+        Ok(())
+    }
+
+    /// Whether a segment is known to begin or end at a point.
+    async fn has_boundary(&self, reader: &ObjectReader, point: LogPosition) -> Result<bool> {
+        let has_boundary = async {
+            Ok(match self.containing(reader, point.offset).await? {
+                Some(index) if index.from.offset == point.offset => index.from == point,
+                Some(index) => reader.head(index).await?.segments.iter().any(|it| it.to == point),
+                None => self.end() == Some(point),
+            })
+        };
+        Ok(intact(has_boundary.await)? == Some(true))
     }
 
     /// Whether an index begins or ends at a point. Such a point must not have expired.
@@ -113,10 +174,12 @@ impl IndexChain {
         if offsets.is_empty() {
             return Ok(Vec::new());
         }
-        let (mut links, mut later) = (self.known.clone(), BTreeSet::new());
+        let known = self.known.iter().map(|it| it.name).chain(self.before_lost.iter().copied());
+        let (mut links, mut later) = (BTreeSet::from_iter(known), BTreeSet::new());
         let (mut asked, mut faults) = (Vec::new(), Vec::new());
         while asked.len() < HEAD_READS_MAX && faults.len() < LOST_HEADS_MAX {
-            let names = links.drain(..).map(|it| it.name).filter(|it| it.to.offset > offsets.start);
+            let names = std::mem::take(&mut links).into_iter();
+            let names = names.filter(|it| it.to.offset > offsets.start);
             let (inside, after): (Vec<_>, Vec<_>) =
                 names.partition(|it| it.from.offset < offsets.end);
             if !inside.is_empty() {
@@ -129,7 +192,7 @@ impl IndexChain {
             let Some(next) = later.pop_first() else { break };
             asked.push(next);
             match reader.head(next).await {
-                Ok(head) => links.extend(&head.links),
+                Ok(head) => links.extend(head.links.iter().map(|it| it.name)),
                 Err(error) if error.is_of_object() => faults.push(error),
                 Err(error) => return Err(error),
             }
@@ -163,15 +226,38 @@ impl IndexChain {
         Ok(all)
     }
 
-    /// The start of the first index after a physical offset that no lost indexes hide.
-    pub(crate) async fn next_known(&self, reader: &ObjectReader, offset: u64) -> Result<u64> {
-        let mut end = self.end().unwrap_or_default().offset;
-        while let Some(some) = intact(self.some_in(reader, offset..end).await)?
-            && let Some(first) = some.first().filter(|first| first.from.offset > offset)
+    /// The first index after a physical offset that no lost indexes hide. The chain must not be empty.
+    pub(crate) async fn next_known(
+        &self,
+        reader: &ObjectReader,
+        offset: u64,
+    ) -> Result<ObjectName> {
+        let mut next = self.last().ok_or(TieredError::Gap(offset))?;
+        while let Some(some) = intact(self.some_in(reader, offset..next.from.offset).await)?
+            && let Some(&first) = some.first().filter(|first| first.from.offset > offset)
         {
-            end = first.from.offset;
+            next = first;
         }
-        Ok(end)
+        Ok(next)
+    }
+
+    /// Like [`some_in`](Self::some_in), but does not fail for the indexes of accepted losses.
+    async fn some_around_lost(
+        &self,
+        reader: &ObjectReader,
+        offsets: Range<u64>,
+    ) -> Result<Vec<ObjectName>> {
+        match self.some_in(reader, offsets.clone()).await {
+            Err(error) if error.is_of_object() && !self.lost.is_empty() => {}
+            some => return some,
+        }
+        for part in self.without_lost(offsets) {
+            let some = self.some_in(reader, part).await?;
+            if !some.is_empty() {
+                return Ok(some);
+            }
+        }
+        Ok(Vec::new())
     }
 
     /// Bisects the chain. Returns the last index for which `is_before` holds.
@@ -184,7 +270,7 @@ impl IndexChain {
             return Ok(Some(last));
         }
         let (mut offsets, mut found) = (0..u64::MAX, None);
-        while let some = self.some_in(reader, offsets.clone()).await?
+        while let some = self.some_around_lost(reader, offsets.clone()).await?
             && let Some(&middle) = some.get(some.len() / 2)
         {
             if is_before(middle) {

@@ -6,15 +6,15 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use skua_protocol::Millis;
+use skua_protocol::body::ShorterRetention;
 use skua_protocol::sync::lock;
 
 use crate::chain::IndexChain;
 use crate::error::{Result, intact};
 use crate::name::{LogPosition, ObjectKind, ObjectName, leading_to};
-use crate::object::EncodedObject;
 use crate::objects::ObjectListing;
 use crate::options::UploadSource;
-use crate::retention::UNLIMITED_RETENTION_MS;
+use crate::retention::{AgreedRetention, UNLIMITED_RETENTION_MS};
 use crate::tiered_store::TieredStore;
 
 /// The most deletions at a time.
@@ -67,7 +67,9 @@ impl ObjectCleaner {
         }
         // A broker that was frozen may have been replaced meanwhile.
         claim.check(objects, Some(store.appended().0), true).await?;
-        let keep_ms = self.tiered.agree_on_retention(&self.source).await?;
+        let retention = self.tiered.agree_on_retention(&self.source).await?;
+        let (keep_ms, shorter) = (retention.keep_ms, self.forecast(chain, retention).await?);
+        lock(&self.tiered.status).shorter_retention = shorter;
         let tips = self.tiered.objects.tips().await?;
         self.prune_tips(chain, &tips).await?;
         // The other master may need these objects.
@@ -75,6 +77,20 @@ impl ObjectCleaner {
             self.expire(chain, &tips, keep_ms).await?;
         }
         self.check_next_index(chain).await
+    }
+
+    /// What will expire at the end of the grace period, if there is one.
+    async fn forecast(
+        &self,
+        chain: &IndexChain,
+        AgreedRetention { wanted_ms, grace_end, .. }: AgreedRetention,
+    ) -> Result<Option<ShorterRetention>> {
+        let Some(end) = grace_end else { return Ok(None) };
+        let reader = self.tiered.cache.reader();
+        let last = intact(chain.last_where(&reader, |it| end.since(it.time) > wanted_ms).await)?;
+        let start = chain.start().unwrap_or_default().offset;
+        let bytes = last.flatten().map_or(0, |last| last.to.offset.saturating_sub(start));
+        Ok(Some(ShorterRetention { at: end.0, bytes, keep_millis: wanted_ms }))
     }
 
     /// Looks at one damaged object again, because an operator may have put it back.
@@ -104,6 +120,7 @@ impl ObjectCleaner {
         let (objects, reader) = (&self.tiered.objects, self.tiered.cache.reader());
         let from = Some(self.checked_until).filter(|it| (start.offset..end.offset).contains(it));
         let from = from.unwrap_or(start.offset);
+        let from = chain.lost_at(from).map_or(from, |lost| lost.end);
         // Lost indexes must not stop the pass.
         self.checked_until = from + self.tiered.store.commit_log_file_size();
         let Some(index) = chain.containing(&reader, from).await? else { return Ok(()) };
@@ -174,8 +191,7 @@ impl ObjectCleaner {
     }
 
     async fn put_start(&self, ObjectName { to, time, .. }: ObjectName) -> Result<()> {
-        let name = ObjectName::new(ObjectKind::Start, to, to, time);
-        self.tiered.objects.put(EncodedObject { name, content: Vec::new() }).await
+        self.tiered.objects.put_name(ObjectName::new(ObjectKind::Start, to, to, time)).await
     }
 
     /// Goes through the indexes in their order, because a bisection would trust one wrong time.
@@ -191,6 +207,7 @@ impl ObjectCleaner {
         let until = store.min_physical_offset().0.min(needed_file);
         let (mut at, mut last) = (chain.start().unwrap_or_default().offset, None);
         for _ in 0..EXPIRED_INDEXES_MAX {
+            at = chain.lost_at(at).map_or(at, |lost| lost.end);
             let next = intact(chain.containing(&reader, at).await)?.flatten();
             let has_expired =
                 |it: &ObjectName| it.to.offset <= until && now.since(it.time) > keep_ms;
@@ -244,7 +261,7 @@ impl ObjectCleaner {
     async fn sweep(&self, start: LogPosition, tips: &ObjectListing, time: Millis) -> Result<()> {
         let objects = &self.tiered.objects;
         let (listed, starts) = (self.list_unswept(start).await?, objects.starts().await?);
-        if starts.keys().all(|it| it.to != start) {
+        if starts.keys().all(|it| (it.from, it.to) != (start, start)) {
             return Ok(());
         }
         let own = leading_to([start], listed.clone());
@@ -259,6 +276,8 @@ impl ObjectCleaner {
             }
         }
         for &index in expired {
+            // A restore may have replaced this broker during a long sweep.
+            self.tiered.claim.check(objects, Some(self.tiered.store.appended().0), true).await?;
             // One index at a time, because a listing of all segments could take minutes.
             let listed = objects.list(ObjectKind::Segment, index.offsets()).await?;
             let named = intact(objects.head(index).await)?.unwrap_or_default().segments;

@@ -54,6 +54,11 @@ impl BackupGeneration {
         PhysicalOffset(self.last_object().to.offset)
     }
 
+    /// The ranges of physical offsets whose loss an operator has accepted.
+    pub fn accepted_losses(&self) -> &[Range<u64>] {
+        self.indexes.lost()
+    }
+
     /// The store time of the last record.
     pub fn last_stored(&self) -> Millis {
         let last = self.unindexed.iter().copied().rfind(|it| it.has_records());
@@ -105,7 +110,7 @@ impl FolderScan {
             match reader.head(last).await {
                 Ok(head) => {
                     let mut chain = IndexChain::new(last, &head.links);
-                    chain.find_start(&reader, &starts, None).await?;
+                    chain.read_start_folder(&reader, &starts).await?;
                     self.chains.push((chain, modified));
                 }
                 Err(error) if error.is_of_object() => {

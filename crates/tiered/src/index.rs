@@ -22,7 +22,7 @@ use crate::object::{
     VerifiedObject, put_text, slot, slots,
 };
 use crate::options::{ObjectSizes, TopicChange, TopicChanges};
-use crate::segment::{StoredEntry, entries};
+use crate::segment::{StoredEntry, deletion_hash, entries};
 
 const QUEUE_RANGE_ENTRY_LEN: usize = 18 + PageLocation::ENCODED_LEN;
 /// An index ends when its keys and runs need this much memory.
@@ -173,6 +173,7 @@ impl IndexBuilder {
             let changes = Record::parse(entry.bytes).map(|record| topic_changes(&record));
             for (topic, change) in changes.unwrap_or_default() {
                 if change == TopicChange::Deleted {
+                    self.keys.push(slot(deletion_hash(&topic), segment));
                     self.delete(topic.into(), entry.position);
                 }
             }

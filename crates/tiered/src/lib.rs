@@ -7,6 +7,7 @@
 //! [`TieredStore`] serves a broker's reads, [`UploadWorker`] keeps the bucket up to date, and [`Backup`] is
 //! for tools. They reach the world only through [`Bucket`] and [`TieredRuntime`].
 
+mod accepted_loss;
 mod backup;
 mod bucket;
 mod buffer;
@@ -15,6 +16,7 @@ mod catalog;
 mod chain;
 mod claim;
 mod cleaner;
+mod deleted_topic;
 mod deletion_guard;
 mod error;
 mod generation;
@@ -33,10 +35,12 @@ mod segment;
 mod tiered_store;
 mod uploader;
 
+pub use accepted_loss::LostRange;
 pub use backup::Backup;
 pub use bucket::{Bucket, BucketError, ListedObject, ListedPage, TieredRuntime};
 pub use cache::PinnedPages;
 pub use catalog::TieredQueue;
+pub use deleted_topic::{ErasureReport, TopicDeletion};
 pub use error::TieredError;
 pub use generation::BackupGeneration;
 pub use lookup::Message;
@@ -46,5 +50,5 @@ pub use options::{
 };
 pub use restore::{RestoreStep, RestoreTarget};
 pub use restore_plan::RestorePlan;
-pub use tiered_store::{PendingRead, TieredStore, check_switched_off};
+pub use tiered_store::{MissingStart, PendingRead, TieredStore, check_switched_off};
 pub use uploader::UploadWorker;

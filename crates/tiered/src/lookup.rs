@@ -14,8 +14,8 @@ use crate::cache::{ObjectReader, yield_once};
 use crate::catalog::{ObjectCatalog, TieredQueue};
 use crate::error::{Result, TieredError};
 use crate::index::{SegmentQueueRange, rows};
-use crate::name::ObjectName;
-use crate::object::{ObjectHeader, PageKind, PageLocation, slots};
+use crate::name::{ObjectKind, ObjectName};
+use crate::object::{ObjectHeader, PageKind, PageLocation};
 use crate::segment::{StoredEntry, entries, key_hash};
 
 /// The most lost indexes that a search goes around. A bisection of ten years needs 24 steps.
@@ -114,18 +114,32 @@ pub(crate) struct MessageLookup {
 }
 
 impl MessageLookup {
-    /// The numbers in the slots of an object that have this key, ascending.
-    async fn numbers(&self, name: ObjectName, kind: PageKind, key: u32) -> Result<Vec<usize>> {
-        let (head, mut numbers) = (self.reader.head(name).await?, Vec::new());
-        for number in head.pages_from(kind, |last| last.position < u64::from(key)) {
-            let page = self.reader.nth_page(name, &head, Some(number)).await?;
-            numbers
-                .extend(slots(&page, key).take_while(|it| it.0 == key).map(|it| usize::from(it.1)));
-            if head.pages[number].last.position > u64::from(key) {
-                break;
-            }
+    /// The page of an index that has the row of a queue.
+    async fn page_with_row(&self, index: ObjectName, queue: &TieredQueue) -> Result<Bytes> {
+        let (head, key) = (self.reader.head(index).await?, (queue.topic.as_str(), queue.queue));
+        let mut numbers =
+            head.pages_from(PageKind::Queues, |it| (it.topic.as_str(), it.queue) < key);
+        self.reader.nth_page(index, &head, numbers.next()).await
+    }
+
+    /// The queue offset of the first message from a physical offset on. A segment must begin there.
+    async fn offset_from(&self, queue: &TieredQueue, position: u64) -> Result<u64> {
+        if position > queue.state.last {
+            return Ok(queue.state.end);
         }
-        Ok(numbers)
+        if position <= queue.state.start {
+            return Ok(queue.state.first);
+        }
+        let Some(index) = self.catalog.indexes.containing(&self.reader, position).await? else {
+            return Ok(queue.state.first);
+        };
+        let (head, page) =
+            (self.reader.head(index).await?, self.page_with_row(index, queue).await?);
+        let row = rows(&page).find(|row| (row.topic, row.queue) == (&queue.topic, queue.queue));
+        let row = row.ok_or_else(|| self.reader.damaged(index))?;
+        let earlier = head.segments.partition_point(|it| it.from.offset < position);
+        let last = row.runs().take_while(|run| usize::from(run.segment) < earlier).last();
+        Ok(last.map_or(row.before, |run| run.end))
     }
 
     /// Returns `None` if the target is after this index.
@@ -138,11 +152,9 @@ impl MessageLookup {
         if index.time < target.time {
             return Ok(None);
         }
-        let (head, key) = (self.reader.head(index).await?, (queue.topic.as_str(), queue.queue));
-        let mut numbers =
-            head.pages_from(PageKind::Queues, |it| (it.topic.as_str(), it.queue) < key);
-        let page = self.reader.nth_page(index, &head, numbers.next()).await?;
-        let row = rows(&page).find(|row| (row.topic, row.queue) == key);
+        let (head, page) =
+            (self.reader.head(index).await?, self.page_with_row(index, queue).await?);
+        let row = rows(&page).find(|row| (row.topic, row.queue) == (&queue.topic, queue.queue));
         let row = row.ok_or_else(|| self.reader.damaged(index))?;
         if !target.is_reached(row.state.end, row.state.time) {
             return Ok(None);
@@ -155,10 +167,20 @@ impl MessageLookup {
         Ok(Some(IndexHit { runs, is_first: row.before <= target.offset }))
     }
 
-    /// Bisects the indexes. Returns the run that has the target, and some after it; none if the target is
-    /// after the last message. A lost index fails only the searches for its own messages.
-    async fn runs_from(&self, queue: &TieredQueue, target: SeekTarget) -> Result<Vec<Run>> {
-        let (mut low, mut high) = (queue.state.start, queue.state.last.saturating_add(1));
+    /// Bisects the indexes of a range of physical offsets. Returns the run that has the target, and some after
+    /// it; none if the target is after these indexes. A lost index fails only the searches for its own messages.
+    async fn runs_from(
+        &self,
+        queue: &TieredQueue,
+        target: SeekTarget,
+        within: Range<u64>,
+    ) -> Result<Vec<Run>> {
+        let start = self.catalog.indexes.start().unwrap_or_default().offset;
+        let mut low = within.start.max(queue.state.start);
+        let mut high = within.end.min(queue.state.last.saturating_add(1));
+        if low >= high || within.end <= start {
+            return Ok(Vec::new());
+        }
         // The lost indexes between `low` and `high`, ascending. The search first looks after them.
         let (mut lost, mut lost_count) = (Vec::<(ObjectName, TieredError)>::new(), 0);
         let (mut found, mut has_miss) = (Ok(Vec::new()), false);
@@ -219,7 +241,8 @@ impl MessageLookup {
             bytes < window || count < 2
         };
         while offset < queue.state.end {
-            let (from, runs) = (offset, self.runs_from(queue, SeekTarget::at(offset)).await?);
+            let (from, runs) =
+                (offset, self.runs_from(queue, SeekTarget::at(offset), 0..u64::MAX).await?);
             for (nth, &(segment, run)) in runs.iter().enumerate() {
                 let target = SeekTarget::at(std::mem::replace(&mut offset, run.end));
                 if let Some(page) = run.page {
@@ -251,16 +274,80 @@ impl MessageLookup {
         Ok(())
     }
 
+    /// Goes around an accepted loss only if an object of it is still missing, so an operator can put it back.
     pub(crate) async fn find(
         &self,
         queue: &TieredQueue,
         mut target: SeekTarget,
     ) -> Result<LookupResult> {
         target.offset = target.offset.max(queue.offsets().start);
+        let lost = self.catalog.indexes.lost();
+        match self.find_within(queue, target, 0..u64::MAX).await {
+            Err(error) if error.is_of_object() && !lost.is_empty() => {
+                self.find_around(queue, target, lost).await
+            }
+            found => found,
+        }
+    }
+
+    /// Like [`find`](Self::find), but begins at the first objects that the folder has.
+    pub(crate) async fn find_after_missing_start(
+        &self,
+        queue: &TieredQueue,
+        target: SeekTarget,
+    ) -> Result<LookupResult> {
+        let (chain, objects) = (&self.catalog.indexes, &self.reader.cache.objects);
+        let mut from = chain.start().unwrap_or_default().offset;
+        for kind in [ObjectKind::Index, ObjectKind::Segment] {
+            let listed = objects.listing(kind, from..u64::MAX).next_page().await?;
+            from = listed.and_then(|it| Some(it.keys().next()?.from.offset)).unwrap_or(from);
+        }
+        from = chain.lost_at(from).map_or(from, |lost| lost.end);
+        let later = chain.lost().iter().filter(|it| it.start > from).cloned();
+        self.find_around(queue, target, &Vec::from_iter(std::iter::once(0..from).chain(later)))
+            .await
+    }
+
+    /// Leaves out the messages in these ascending ranges of physical offsets.
+    async fn find_around(
+        &self,
+        queue: &TieredQueue,
+        mut target: SeekTarget,
+        lost: &[Range<u64>],
+    ) -> Result<LookupResult> {
+        let (mut low, mut high) = (0, lost.len());
+        while low < high {
+            let middle = low + (high - low) / 2;
+            if self.offset_from(queue, lost[middle].end).await? <= target.offset {
+                low = middle + 1;
+            } else {
+                high = middle;
+            }
+        }
+        let mut from = lost[..low].last().map_or(0, |passed| passed.end);
+        for range in &lost[low..] {
+            let found = self.find_within(queue, target, from..range.start).await?;
+            if !found.messages.is_empty() {
+                return Ok(found);
+            }
+            skua_coverage::mark!("a read goes around lost objects");
+            (from, target.offset) = (range.end, self.offset_from(queue, range.end).await?);
+        }
+        self.find_within(queue, target, from..u64::MAX).await
+    }
+
+    /// Finds nothing if the target is after a range of physical offsets. It must not be before that range.
+    async fn find_within(
+        &self,
+        queue: &TieredQueue,
+        target: SeekTarget,
+        within: Range<u64>,
+    ) -> Result<LookupResult> {
         if !target.is_reached(queue.state.end, queue.state.time) {
             return Ok(LookupResult::default());
         }
-        let Some(&(segment, run)) = self.runs_from(queue, target).await?.first() else {
+        let (end, runs) = (within.end, self.runs_from(queue, target, within).await?);
+        let Some(&(segment, run)) = runs.first().filter(|it| it.0.from.offset < end) else {
             return Ok(LookupResult::default());
         };
         let page = match run.page {
@@ -325,7 +412,8 @@ impl MessageLookup {
         let segment = head.segments.iter().find(|it| it.offsets().contains(&position));
         let segment = *segment.ok_or_else(|| self.reader.damaged(index))?;
         let key = (position - segment.from.offset) as u32;
-        let Some(number) = self.numbers(segment, PageKind::Positions, key).await?.pop() else {
+        let Some(number) = self.reader.numbers(segment, PageKind::Positions, key).await?.pop()
+        else {
             return Ok(None);
         };
         let head = self.reader.head(segment).await?;
@@ -353,7 +441,7 @@ impl MessageLookup {
             while searches.len() < CONCURRENT_SEARCHES_MAX
                 && let Some(index) = self.unpinned().index_before(end, &query).await?
             {
-                searches.push(self.unpinned().segments_with(index, hash));
+                searches.push(self.unpinned().reader.segments_with(index, hash));
                 end = index.from.offset;
             }
             if searches.is_empty() {
@@ -361,11 +449,14 @@ impl MessageLookup {
             }
             let segments = join_all(searches).await.into_iter().collect::<Result<Vec<_>>>()?;
             for segment in segments.concat() {
-                if segment.from.offset >= before || segment.time < query.begin {
+                if segment.from.offset >= before
+                    || segment.time < query.begin
+                    || chain.lost_at(segment.from.offset).is_some()
+                {
                     continue;
                 }
                 let head = self.unpinned().reader.head(segment).await?;
-                let numbers = self.unpinned().numbers(segment, PageKind::Keys, hash).await?;
+                let numbers = self.unpinned().reader.numbers(segment, PageKind::Keys, hash).await?;
                 for number in numbers.into_iter().rev() {
                     let page =
                         self.unpinned().reader.nth_page(segment, &head, Some(number)).await?;
@@ -395,7 +486,8 @@ impl MessageLookup {
         query: &KeyQuery<'_>,
     ) -> Result<Option<ObjectName>> {
         let chain = &self.catalog.indexes;
-        let Some(last) = end.min(chain.end().unwrap_or_default().offset).checked_sub(1) else {
+        let end = end.min(chain.end().unwrap_or_default().offset);
+        let Some(last) = chain.without_lost(0..end).pop().map(|kept| kept.end - 1) else {
             return Ok(None);
         };
         Ok(chain.containing(&self.reader, last).await?.filter(|it| it.time >= query.begin))
@@ -404,12 +496,5 @@ impl MessageLookup {
     /// For a search that reads more than the cache can hold.
     fn unpinned(&self) -> Self {
         Self { reader: self.reader.cache.reader(), catalog: self.catalog.clone() }
-    }
-
-    /// The segments of an index that have the hash of a key, newest first.
-    async fn segments_with(self, index: ObjectName, hash: u32) -> Result<Vec<ObjectName>> {
-        let numbers = self.numbers(index, PageKind::Keys, hash).await?;
-        let head = self.reader.head(index).await?;
-        Ok(numbers.into_iter().rev().filter_map(|it| head.segments.get(it).copied()).collect())
     }
 }

@@ -41,10 +41,12 @@ pub(crate) enum ObjectKind {
     Index,
     /// An empty object which says that the chain before it has expired.
     Start,
+    /// An empty object which says that an operator has accepted the loss of the objects in its range.
+    Lost,
 }
 
 impl ObjectKind {
-    const ALL: [Self; 4] = [Self::Segment, Self::Tail, Self::Index, Self::Start];
+    const ALL: [Self; 5] = [Self::Segment, Self::Tail, Self::Index, Self::Start, Self::Lost];
 
     fn extension(self) -> &'static str {
         match self {
@@ -52,6 +54,7 @@ impl ObjectKind {
             Self::Tail => "tail",
             Self::Index => "index",
             Self::Start => "start",
+            Self::Lost => "lost",
         }
     }
 
@@ -59,7 +62,7 @@ impl ObjectKind {
         match self {
             Self::Segment | Self::Tail => "log",
             Self::Index => "index",
-            Self::Start => "start",
+            Self::Start | Self::Lost => "start",
         }
     }
 }
@@ -105,7 +108,7 @@ impl ObjectName {
         };
         let covered = name.to.offset.checked_sub(name.from.offset)?;
         let is_valid = (covered > 0) != (name.kind == ObjectKind::Start)
-            && covered <= COVERED_BYTES_MAX
+            && (covered <= COVERED_BYTES_MAX || name.kind == ObjectKind::Lost)
             && name.to.offset <= i64::MAX as u64
             && (u64::from(name.head_len)..=OBJECT_LEN_MAX).contains(&name.len);
         (is_valid && name.to_string() == text).then_some(name)

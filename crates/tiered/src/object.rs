@@ -1,7 +1,7 @@
 //! The layout that segments and indexes share: a head, and then pages. A reader fetches the head and
 //! the one page that it needs. All numbers are big-endian.
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use skua_protocol::Millis;
@@ -15,6 +15,8 @@ use crate::options::ObjectSizes;
 pub(crate) const FORMAT_VERSION: u8 = 2;
 /// The fastest level of Zstandard that also codes the frequency of letters.
 const COMPRESSION_LEVEL: i32 = 1;
+/// The best level that needs no large window.
+const COMPRESSION_LEVEL_MAX: i32 = 19;
 
 /// The pages of an object are in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -92,10 +94,43 @@ impl PageLocation {
         if self.content_len == self.len {
             return Some(bytes.slice_ref(page));
         }
+        // A page with erased records has padding after its frame.
+        let page = page.get(..zstd::zstd_safe::find_frame_compressed_size(page).ok()?)?;
         let len = Decompressor::upper_bound(page)
             .filter(|len| *len == self.content_len as usize && *len as u64 <= OBJECT_LEN_MAX)?;
         zstd::bulk::decompress(page, len).ok().map(Bytes::from)
     }
+
+    /// The stored bytes of this page for other content with the same length and CRC. They have the length
+    /// and the CRC of the old ones. Returns `None` if the content does not fit.
+    pub(crate) fn replacement(self, content: Vec<u8>) -> Option<Vec<u8>> {
+        if self.content_len == self.len {
+            return Some(content);
+        }
+        let room = (self.len as usize).checked_sub(4)?;
+        let compress = |level| zstd::bulk::compress(&content, level).ok();
+        let levels = [COMPRESSION_LEVEL, COMPRESSION_LEVEL_MAX].into_iter();
+        let mut page = levels.filter_map(compress).find(|it| it.len() <= room)?;
+        page.resize(room + 4, 0);
+        force_crc(&mut page, room, self.crc);
+        Some(page)
+    }
+}
+
+/// Sets the four bytes at `at` so that the CRC-32 of `bytes` is `crc`. Runs the CRC backwards from the end
+/// (Stigge and others, "Reversing CRC: Theory and Practice", 2006).
+pub(crate) fn force_crc(bytes: &mut [u8], at: usize, crc: u32) {
+    const POLYNOMIAL: u32 = 0xEDB8_8320;
+    bytes[at..at + 4].fill(0);
+    let mut state = !crc;
+    for byte in bytes[at..].iter().rev() {
+        for _ in 0..8 {
+            state = if state >> 31 == 1 { (state ^ POLYNOMIAL) << 1 | 1 } else { state << 1 };
+        }
+        state ^= u32::from(*byte);
+    }
+    let patch = state ^ !crc32fast::hash(&bytes[..at]);
+    bytes[at..at + 4].copy_from_slice(&patch.to_le_bytes());
 }
 
 /// A log that ends at `as_of` or later makes a working broker from `from` on.
@@ -149,6 +184,14 @@ impl ObjectHeader {
     ) -> Range<usize> {
         let all = self.pages_of(kind);
         all.start + self.pages[all.clone()].partition_point(|it| is_before(&it.last))..all.end
+    }
+
+    /// The pages that may have records of the topics in a range of names.
+    pub(crate) fn pages_of_topics(&self, topics: RangeInclusive<&str>) -> Vec<PageLocation> {
+        let from = self.pages_from(PageKind::Records, |it| it.topic.as_str() < *topics.start());
+        let pages = &self.pages[from];
+        let count = pages.partition_point(|it| it.last.topic.as_str() <= *topics.end()) + 1;
+        pages.iter().take(count).map(|it| it.location).collect()
     }
 
     fn encode(&self) -> Vec<u8> {
@@ -238,6 +281,7 @@ impl ObjectHeader {
         let (links, segments) = (self.links.iter().map(|it| it.name), self.segments.iter());
         let starts = segments.clone().map(|it| it.from).chain([name.to]);
         starts.eq([name.from].into_iter().chain(segments.map(|it| it.to)))
+            && self.segments.iter().all(|it| it.kind == ObjectKind::Segment)
             && self.links.is_sorted_by(|a, b| a.number < b.number)
             && links
                 .chain([name])

@@ -54,6 +54,8 @@ pub(crate) struct ObjectClient {
     ms_per_mib: [AtomicU64; 2],
     requests: Mutex<TieredRequests>,
     damaged: Mutex<BTreeMap<ObjectName, TieredError>>,
+    /// The physical offsets whose objects may be gone.
+    dispensable: Mutex<Vec<Range<u64>>>,
 }
 
 /// A listing that is read one request at a time.
@@ -94,8 +96,9 @@ impl ObjectClient {
         folder: &str,
         tool: Option<ToolOptions>,
     ) -> Self {
-        let (ms_per_mib, requests, damaged) = Default::default();
-        Self { bucket, host, folder: folder.to_owned(), tool, ms_per_mib, requests, damaged }
+        let (folder, (ms_per_mib, requests, damaged, dispensable)) =
+            (folder.to_owned(), Default::default());
+        Self { bucket, host, folder, tool, ms_per_mib, requests, damaged, dispensable }
     }
 
     pub(crate) fn requests(&self) -> TieredRequests {
@@ -112,7 +115,18 @@ impl ObjectClient {
     }
 
     pub(crate) fn is_damaged(&self, name: ObjectName) -> bool {
-        lock(&self.damaged).contains_key(&name)
+        self.is_dispensable(name) || lock(&self.damaged).contains_key(&name)
+    }
+
+    fn is_dispensable(&self, name: ObjectName) -> bool {
+        let covers = |it: &Range<u64>| it.start <= name.from.offset && name.to.offset <= it.end;
+        lock(&self.dispensable).iter().any(covers)
+    }
+
+    /// From now on, the loss of an object in these ranges of physical offsets is not reported.
+    pub(crate) fn set_dispensable(&self, ranges: Vec<Range<u64>>) {
+        *lock(&self.dispensable) = ranges;
+        lock(&self.damaged).retain(|name, _| !self.is_dispensable(*name));
     }
 
     pub(crate) fn forget_damage(&self, name: ObjectName) {
@@ -129,7 +143,10 @@ impl ObjectClient {
 
     fn note(&self, name: ObjectName, error: TieredError) -> TieredError {
         let mut damaged = lock(&self.damaged);
-        if damaged.len() < DAMAGED_OBJECTS_MAX && damaged.insert(name, error.clone()).is_none() {
+        if damaged.len() < DAMAGED_OBJECTS_MAX
+            && !self.is_dispensable(name)
+            && damaged.insert(name, error.clone()).is_none()
+        {
             skua_coverage::error!("{error}");
         }
         error
@@ -332,6 +349,12 @@ impl ObjectClient {
         Ok(all)
     }
 
+    /// Stores a start or an accepted loss.
+    pub(crate) async fn put_name(&self, name: ObjectName) -> Result<()> {
+        self.put(EncodedObject { name, content: Vec::new() }).await
+    }
+
+    /// The starts and the accepted losses.
     pub(crate) async fn starts(&self) -> Result<ObjectListing> {
         self.list(ObjectKind::Start, 0..u64::MAX).await
     }

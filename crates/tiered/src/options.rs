@@ -12,8 +12,12 @@ pub type SnapshotPosition = fn(&Record<'_>) -> Option<u64>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TopicChange {
+    /// The broker begins to remove the topic's pops and offsets. It logs `Deleted` after that.
+    DeletionStarted,
     Deleted,
-    Exists { has_batch_queues: bool },
+    Exists {
+        has_batch_queues: bool,
+    },
 }
 
 #[derive(Clone, Debug)]

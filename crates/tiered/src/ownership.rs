@@ -7,16 +7,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use skua_coverage::PastBug;
-use skua_protocol::PhysicalOffset;
 use skua_store::{Disk, Store};
 
 use crate::bucket::blocking;
 use crate::error::{Result, TieredError, intact};
-use crate::name::ObjectKind;
+use crate::name::{ObjectKind, ObjectName};
 use crate::object::FORMAT_VERSION;
 use crate::objects::ObjectClient;
 use crate::options::TieredOptions;
-use crate::segment::{LogChunk, in_log_order};
+use crate::segment::LogChunk;
 
 /// This file in a store's root names the folder for which the proof has succeeded. A log that loses all
 /// its records in a power cut could not repeat the proof.
@@ -37,6 +36,24 @@ pub(crate) struct FolderOwnership {
 
 fn is_empty(store: &Store) -> bool {
     store.appended() == store.min_physical_offset()
+}
+
+/// Whether the log has a segment, or at least its first record. After a restore, a truncation or a loss, it
+/// has only a part of an object.
+pub(crate) async fn begins_in_log(
+    objects: &ObjectClient,
+    store: &Arc<Store>,
+    name: ObjectName,
+) -> Result<bool> {
+    let (host, own) = (&*objects.host, store.clone());
+    if blocking(host, move || LogChunk::is_in_log(&own, name)).await? {
+        return Ok(true);
+    }
+    if is_empty(store) {
+        return Ok(false);
+    }
+    let (segment, own) = (objects.whole(name).await?, store.clone());
+    blocking(host, move || LogChunk::has_first_record(&own, &segment)).await
 }
 
 impl FolderOwnership {
@@ -121,7 +138,7 @@ impl FolderOwnership {
     }
 
     async fn has_own_record(&self) -> Result<bool> {
-        let (objects, host) = (&self.objects, &*self.objects.host);
+        let objects = &self.objects;
         let (start, end) = (self.store.min_physical_offset().0, self.store.appended().0);
         if start == end {
             return Ok(false);
@@ -132,21 +149,7 @@ impl FolderOwnership {
             listed = objects.list(ObjectKind::Segment, start..end).await?;
         }
         for name in listed.into_keys().filter(|it| it.has_records()).take(COMPARED_OBJECTS_MAX) {
-            let store = self.store.clone();
-            if blocking(host, move || LogChunk::is_in_log(&store, name)).await? {
-                return Ok(true);
-            }
-            // After a restore or a loss, the log has only a part of the object.
-            let Some(segment) = intact(objects.whole(name).await)? else { continue };
-            let store = self.store.clone();
-            let has_first = move || {
-                let entries = in_log_order(&segment);
-                let Some(first) = entries.first() else { return Ok(false) };
-                let (at, len) = (first.position, first.bytes.len());
-                Ok(at + len as u64 <= end
-                    && store.log_bytes(PhysicalOffset(at), len)? == first.bytes)
-            };
-            if blocking(host, has_first).await? {
+            if intact(begins_in_log(objects, &self.store, name).await)? == Some(true) {
                 return Ok(true);
             }
         }

@@ -332,7 +332,9 @@ impl RestoreWriter {
                 && let Ok(record) = Record::parse(entry.bytes)
             {
                 for (topic, change) in (self.folder.target.topic_changes)(&record) {
-                    self.batch_topics.remove(&topic);
+                    if change != TopicChange::DeletionStarted {
+                        self.batch_topics.remove(&topic);
+                    }
                     if change == TopicChange::Deleted {
                         self.deletions.insert(topic, entry.position);
                     } else if change == (TopicChange::Exists { has_batch_queues: true }) {
@@ -375,7 +377,7 @@ impl RestoreWriter {
         store.close()?;
         // The broker then also starts with the rights to get and list.
         let mark = MarkerFile::new(disk, root);
-        if plan.rows.is_some() { mark.note_copied() } else { mark.note_worked() }?;
+        if plan.rows.is_some() { mark.note_copied(plan.root) } else { mark.note_worked() }?;
         // Consumers may have read further, so the broker must begin with a pause.
         if !plan.is_sealed {
             note_possible_loss(&**disk, root)?;

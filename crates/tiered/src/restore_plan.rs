@@ -7,7 +7,6 @@ use std::ops::Range;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use skua_coverage::PastBug;
-use skua_protocol::names::METADATA_TOPIC;
 use skua_protocol::record::Record;
 use skua_protocol::{Millis, PhysicalOffset};
 
@@ -17,8 +16,7 @@ use crate::error::{Result, TieredError, intact};
 use crate::generation::BackupGeneration;
 use crate::index::rows;
 use crate::name::{ObjectKind, ObjectName};
-use crate::object::PageKind;
-use crate::segment::{StoredEntry, entries, in_log_order};
+use crate::segment::{StoredEntry, in_log_order};
 
 /// The most heads that a plan reads to learn what the broker needed. Without an answer, the restore
 /// fetches the whole generation.
@@ -46,7 +44,11 @@ pub struct RestorePlan {
     pub losses: Vec<TieredError>,
     /// The objects before this offset were not looked for, except the first ones.
     pub unchecked_until: Option<PhysicalOffset>,
+    /// The topics whose messages of that moment were erased later. They have no content.
+    pub erased_topics: Vec<String>,
     pub(crate) skips_damage: bool,
+    /// The physical offset at which the first index of the generation begins, even if it has expired.
+    pub(crate) root: u64,
     /// The new store must begin at or before this offset, because the broker finds its objects by it.
     latest_start: u64,
     pub(crate) file_size: u64,
@@ -69,9 +71,9 @@ impl RestorePlan {
 
 /// The end of a generation at some time.
 #[derive(Clone, Copy)]
-struct RestorePoint {
-    offset: u64,
-    last_stored: Millis,
+pub(crate) struct RestorePoint {
+    pub offset: u64,
+    pub last_stored: Millis,
 }
 
 pub(crate) fn refuse<T>(text: String) -> Result<T> {
@@ -79,15 +81,16 @@ pub(crate) fn refuse<T>(text: String) -> Result<T> {
 }
 
 impl Backup {
-    /// Plans to restore all records up to `time`, or all. Without a `generation`, takes the one that was
-    /// in use at that time, and fails if two were. With `skips_damage`, the restore leaves out a part of the
-    /// log if an object of it is missing or damaged.
-    pub async fn plan(
+    /// The position of the generation that is in use now. Fails if two may be.
+    pub(crate) async fn current_generation(&self) -> Result<usize> {
+        Ok(self.choose_generation(None, None).await?.0)
+    }
+
+    async fn choose_generation(
         &self,
         generation: Option<usize>,
         time: Option<Millis>,
-        skips_damage: bool,
-    ) -> Result<RestorePlan> {
+    ) -> Result<(usize, RestorePoint)> {
         let mut cuts = BTreeMap::new();
         for (nth, candidate) in self.generations().iter().enumerate() {
             if generation.is_none_or(|wanted| wanted == nth) {
@@ -139,7 +142,20 @@ impl Backup {
                 ));
             }
         }
-        let mut plan = self.plan_cut(nth, cut).await?;
+        Ok((nth, cut))
+    }
+
+    /// Plans to restore all records up to `time`, or all. Without a `generation`, takes the one that was
+    /// in use at that time, and fails if two were. With `skips_damage`, the restore leaves out a part of the
+    /// log if an object of it is missing or damaged.
+    pub async fn plan(
+        &self,
+        generation: Option<usize>,
+        time: Option<Millis>,
+        skips_damage: bool,
+    ) -> Result<RestorePlan> {
+        let (nth, cut) = self.choose_generation(generation, time).await?;
+        let (chosen, mut plan) = (&self.generations()[nth], self.plan_cut(nth, cut).await?);
         if !skips_damage {
             self.check_present(&plan).await?;
         }
@@ -153,9 +169,14 @@ impl Backup {
         plan.unchecked_until = Some(PhysicalOffset(checked_from)).filter(|it| *it > chosen.from());
         if plan.unchecked_until.is_some() {
             // A rule of the bucket deletes the oldest objects first.
-            plan.losses = self.missing(chosen, chosen.from().0..chosen.from().0 + 1).await?;
+            if let Some(kept) = chosen.indexes.without_lost(chosen.from().0..checked_from).first() {
+                plan.losses = self.missing(chosen, kept.start..kept.start + 1).await?;
+            }
         }
-        plan.losses.extend(self.missing(chosen, checked_from..plan.from.0).await?);
+        for part in chosen.indexes.without_lost(checked_from..plan.from.0) {
+            plan.losses.extend(self.missing(chosen, part).await?);
+        }
+        plan.erased_topics = self.erased_after(cut.last_stored).await?;
         let wants_more = plan.may_lack_end && time.is_none_or(|time| time > cut.last_stored);
         plan.losses.extend(chosen.lost_end.clone().filter(|_| wants_more));
         let lost_seal =
@@ -250,13 +271,24 @@ impl Backup {
         };
         let listed =
             self.objects.list(ObjectKind::Segment, first.from.offset..last.to.offset).await?;
-        let heads = stream::iter(indexes).map(|index| reader.head(index));
-        for head in heads.buffered(CONCURRENT_HEADS_MAX).collect::<Vec<_>>().await {
-            match head {
-                Ok(head) => {
-                    let lost = head.segments.iter().filter(|it| !listed.contains_key(it));
-                    missing.extend(lost.map(|it| TieredError::Missing(self.objects.path(*it))));
-                }
+        let missing_of = async |index| {
+            let head = reader.head(index).await?;
+            let kept = head
+                .segments
+                .iter()
+                .filter(|it| generation.indexes.lost_at(it.from.offset).is_none());
+            let (present, lost) =
+                kept.partition::<Vec<&ObjectName>, _>(|it| listed.contains_key(it));
+            // A listing also has the objects that are archived, or whose key of encryption is gone.
+            if let (Some(first), true) = (present.first(), lost.is_empty()) {
+                self.objects.head(**first).await?;
+            }
+            Ok(Vec::from_iter(lost.iter().map(|it| TieredError::Missing(self.objects.path(**it)))))
+        };
+        let checks = stream::iter(indexes).map(missing_of).buffered(CONCURRENT_HEADS_MAX);
+        for checked in checks.collect::<Vec<Result<_>>>().await {
+            match checked {
+                Ok(lost) => missing.extend(lost),
                 Err(error) if error.is_of_object() => missing.push(error),
                 Err(error) => return Err(error),
             }
@@ -468,7 +500,9 @@ impl Backup {
             expired_until: None,
             losses: Vec::new(),
             unchecked_until: None,
+            erased_topics: Vec::new(),
             skips_damage: false,
+            root: generation.indexes.root().map_or(first.offset, |root| root.from.offset),
             latest_start: latest.unwrap_or(from),
             file_size,
             segments,
@@ -510,15 +544,8 @@ impl Backup {
                 return Err(error);
             };
             let cut = RestorePoint { offset: last.to.offset, last_stored: last.time };
-            let RestorePlan { losses, expired_until, unchecked_until, to, .. } = plan.clone();
-            let shorter = self.plan_cut(plan.generation, cut).await?;
-            *plan = RestorePlan {
-                losses,
-                expired_until,
-                unchecked_until,
-                skips_damage: true,
-                ..shorter
-            };
+            let to = plan.to;
+            self.shorten(plan, cut).await?;
             format!(
                 "{error}. So the new log ends at physical offset {}, and lacks the {} bytes after it",
                 cut.offset,
@@ -526,6 +553,23 @@ impl Backup {
             )
         };
         plan.losses.push(TieredError::Other(loss));
+        Ok(())
+    }
+
+    /// Lets a plan end at an earlier point.
+    pub(crate) async fn shorten(&self, plan: &mut RestorePlan, cut: RestorePoint) -> Result<()> {
+        let RestorePlan {
+            losses, expired_until, unchecked_until, erased_topics, skips_damage, ..
+        } = plan.clone();
+        let shorter = self.plan_cut(plan.generation, cut).await?;
+        *plan = RestorePlan {
+            losses,
+            expired_until,
+            unchecked_until,
+            erased_topics,
+            skips_damage,
+            ..shorter
+        };
         Ok(())
     }
 
@@ -550,17 +594,10 @@ impl Backup {
             && let Some(name) = self.segment_before(generation, at).await?
         {
             at = name.from.offset;
-            let head = self.objects.head(name).await?;
-            let from = head.pages_from(PageKind::Records, |it| it.topic.as_str() < METADATA_TOPIC);
-            let pages = &head.pages[from];
-            let count = pages.iter().take_while(|it| it.last.topic == METADATA_TOPIC).count() + 1;
-            let pages = Vec::from_iter(pages.iter().take(count).map(|it| it.location));
-            let pages = self.objects.pages(name, &pages).await?;
-            let all = pages.iter().flat_map(|page| entries(name, page));
-            let own: Vec<_> =
-                all.filter(|it| it.topic == METADATA_TOPIC && it.position < end).collect();
-            let mut records = own.iter().rev().filter_map(|it| Record::parse(it.bytes).ok());
-            if let Some(position) = records.find_map(|record| (self.snapshot_position)(&record)) {
+            let snapshot = |record: &Record<'_>| {
+                (self.snapshot_position)(record).filter(|_| (record.physical_offset() as u64) < end)
+            };
+            if let Some(position) = self.find_table_change(name, snapshot).await? {
                 return Ok(Some(position));
             }
         }

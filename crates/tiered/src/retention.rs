@@ -41,14 +41,23 @@ impl RetentionEntry {
     }
 }
 
-/// Records that this master wants objects to stay for `wanted_ms`. Returns the time that counts now, which
-/// is the longest one in the folder. `has_indexes`: the folder has objects that could expire.
+pub(crate) struct AgreedRetention {
+    /// The time that this master wants.
+    pub wanted_ms: i64,
+    /// The time that counts now, which is the longest one in the folder.
+    pub keep_ms: i64,
+    /// When the longer times have ended, if there are any.
+    pub grace_end: Option<Millis>,
+}
+
+/// Records that this master wants objects to stay for `wanted_ms`. `has_indexes`: the folder has objects that
+/// could expire.
 pub(crate) async fn agree(
     objects: &ObjectClient,
     writer: &str,
     wanted_ms: i64,
     has_indexes: bool,
-) -> Result<i64> {
+) -> Result<AgreedRetention> {
     let listed = objects.list_folder(RETENTION_FOLDER).await?;
     let (endings, mut keeps): (Vec<_>, Vec<_>) = listed
         .into_iter()
@@ -67,10 +76,12 @@ pub(crate) async fn agree(
     if keeps.iter().all(|it| it.keep_ms != wanted_ms) {
         objects.put_empty(RETENTION_FOLDER, &format!("{wanted_ms}-0.keep")).await?;
     }
-    let (mut longest_ms, now) = (wanted_ms, objects.host.now());
+    let mut agreed = AgreedRetention { wanted_ms, keep_ms: wanted_ms, grace_end: None };
+    let now = objects.host.now();
     for RetentionEntry { name, keep_ms, .. } in keeps.iter().filter(|it| it.keep_ms != wanted_ms) {
         let own = endings.iter().filter(|it| it.keep_ms == *keep_ms);
-        let has_ended = match own.filter_map(|it| it.ending_since).max() {
+        let since = own.filter_map(|it| it.ending_since).max();
+        let has_ended = match since {
             _ if *keep_ms < wanted_ms || PastBug::NoRetentionGrace.is_planted() => true,
             // Both clocks must agree, so that one wrong clock cannot end the grace period.
             Some(since) => {
@@ -92,10 +103,12 @@ pub(crate) async fn agree(
         if has_ended {
             objects.delete_in(RETENTION_FOLDER, name).await?;
         } else {
-            longest_ms = longest_ms.max(*keep_ms);
+            agreed.keep_ms = agreed.keep_ms.max(*keep_ms);
+            agreed.grace_end =
+                agreed.grace_end.max(Some(since.unwrap_or(now).plus(RETENTION_GRACE_MS)));
         }
     }
-    Ok(longest_ms)
+    Ok(agreed)
 }
 
 fn in_hours(ms: i64) -> String {

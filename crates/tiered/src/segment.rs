@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::{BufMut, BytesMut};
+use skua_protocol::names::METADATA_TOPIC;
 use skua_protocol::properties::{KEYS, TAGS, UNIQ_KEY, index_keys};
 use skua_protocol::record::{MAGIC_END_OF_FILE, MAGIC_V1, MAGIC_V2, Record};
 use skua_protocol::{Millis, PhysicalOffset};
@@ -22,7 +23,7 @@ use crate::object::{
     ByteReader, EncodedObject, ObjectHeader, PageKey, PageKind, PageWriter, VerifiedObject,
     put_text, slot,
 };
-use crate::options::ObjectSizes;
+use crate::options::{ObjectSizes, TopicChange, TopicChanges};
 
 /// The bytes of an entry without its record.
 const ENTRY_LEN: usize = 26;
@@ -40,6 +41,11 @@ pub(crate) fn key_hash(topic: &str, kind: KeyKind, key: &str) -> u32 {
         hasher.update(part);
     }
     hasher.finalize()
+}
+
+/// The key by which an index finds the segments that delete a topic.
+pub(crate) fn deletion_hash(topic: &str) -> u32 {
+    key_hash(METADATA_TOPIC, KeyKind::Key, topic)
 }
 
 /// Bytes of the local log, within one file.
@@ -149,6 +155,26 @@ impl LogChunk {
             offset: if is_closed { self.file_end } else { self.from.offset + at as u64 },
             checksum: checksum.finalize(),
         }
+    }
+
+    pub(crate) fn deletes_topic(&self, topic_changes: TopicChanges) -> bool {
+        let mut deletes = false;
+        self.walk(|_, record| {
+            let changes = record.filter(|it| it.topic() == METADATA_TOPIC);
+            let changes = changes.map(|it| topic_changes(&it)).unwrap_or_default();
+            deletes = changes.iter().any(|(_, change)| *change == TopicChange::Deleted);
+            !deletes
+        });
+        deletes
+    }
+
+    /// Whether the local log has the first record of a segment. Waits for the disk.
+    pub(crate) fn has_first_record(store: &Store, segment: &VerifiedObject) -> Result<bool> {
+        let Some(&first) = in_log_order(segment).first() else { return Ok(false) };
+        let (at, len) = (first.position, first.bytes.len());
+        Ok(at >= store.min_physical_offset().0
+            && at + len as u64 <= store.appended().0
+            && store.log_bytes(PhysicalOffset(at), len)? == first.bytes)
     }
 
     /// Whether the local log has the content of a segment. Waits for the disk.

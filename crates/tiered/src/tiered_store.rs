@@ -9,12 +9,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use skua_protocol::body::TieredState;
+use skua_protocol::body::{ShorterRetention, TieredState};
 use skua_protocol::service::BoxFuture;
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset};
 use skua_store::{Disk, KeyQuery, Store};
 use smol_str::SmolStr;
+use tokio::sync::Semaphore;
 
 use crate::bucket::{Bucket, TieredRuntime, blocking, within};
 use crate::cache::{ObjectCache, ObjectReader, PinnedPages, yield_once};
@@ -28,10 +29,9 @@ use crate::ownership::FolderOwnership;
 use crate::read_ahead::ReadAhead;
 use crate::retention;
 
-/// This file in a store's root says that the object store has worked. It has the text [`COPIED_MARKER_TEXT`] if
-/// the object store must have the log before the first local file.
+/// This file in a store's root says that the object store has worked. With the text `copied OFFSET`, the object
+/// store must have the log from that physical offset up to the first local file.
 const MARKER_FILE: &str = "tieredStore";
-const COPIED_MARKER_TEXT: &[u8] = b"copied\n";
 /// A master that stops with its whole log copied writes the end of that log into this file. The next start
 /// deletes it.
 const FINAL_COPY_FILE: &str = "tieredStoreEnd";
@@ -46,8 +46,24 @@ const CATALOG_POLL_INTERVAL_MS: i64 = 20;
 /// The most results of searches that are remembered.
 const CACHED_SEARCHES_MAX: usize = 16_384;
 
-/// The physical offset at which a queue begins, its id and topic, and the offset and time of a search.
-type SearchKey = (u64, u32, SmolStr, u64, Millis);
+/// A search that has gone around missing objects is remembered for at most this long, because an operator may
+/// put them back. A request ends earlier.
+const SKIPPING_SEARCH_MS: i64 = 30_000;
+/// The most reads in the background that keep their pages in the cache, and how long each does that. Their
+/// callers try again after a second.
+const PINNED_READS_MAX: usize = 64;
+const PINNED_READ_MS: i64 = 2500;
+
+/// The physical offset at which a queue begins, its id and topic, and the offset and time of a search. The last
+/// part is the period in which a search counts that has gone around missing objects.
+type SearchKey = (u64, u32, SmolStr, u64, Millis, Option<i64>);
+
+/// What a search does if the oldest objects are missing, and nobody has accepted that loss.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MissingStart {
+    Fail,
+    Skip,
+}
 
 /// The files [`MARKER_FILE`] and [`FINAL_COPY_FILE`].
 #[derive(Clone)]
@@ -61,8 +77,13 @@ impl MarkerFile {
         Self { disk: disk.clone(), path: root.join(MARKER_FILE) }
     }
 
-    pub(crate) fn is_marked_copied(&self) -> Result<bool> {
-        Ok(self.disk.read_whole(&self.path)?.is_some_and(|content| !content.is_empty()))
+    /// Whether the object store must have records from before a physical offset.
+    pub(crate) fn is_copied_before(&self, offset: u64) -> Result<bool> {
+        let content = self.disk.read_whole(&self.path)?.unwrap_or_default();
+        let text = String::from_utf8_lossy(&content);
+        // A damaged file counts as the whole log, so that consumers skip nothing.
+        let from = text.strip_prefix("copied ").and_then(|it| it.trim().parse().ok()).unwrap_or(0);
+        Ok(!text.is_empty() && from < offset)
     }
 
     pub(crate) fn final_copy(&self) -> Result<Option<u64>> {
@@ -82,9 +103,9 @@ impl MarkerFile {
         Ok(self.disk.replace(&self.path, b"")?)
     }
 
-    pub(crate) fn note_copied(&self) -> Result<()> {
-        if !self.is_marked_copied()? {
-            self.disk.replace(&self.path, COPIED_MARKER_TEXT)?;
+    pub(crate) fn note_copied(&self, from: u64) -> Result<()> {
+        if !self.is_copied_before(from + 1)? {
+            self.disk.replace(&self.path, format!("copied {from}\n").as_bytes())?;
         }
         Ok(())
     }
@@ -93,7 +114,7 @@ impl MarkerFile {
 /// For a start without `tieredStoreUrl`. Fails if consumers would skip the messages in the object store.
 pub fn check_switched_off(disk: &Arc<dyn Disk>, root: &Path, store: &Store) -> Result<()> {
     let (mark, start) = (MarkerFile::new(disk, root), store.min_physical_offset().0);
-    if mark.is_marked_copied()? && start > 0 {
+    if mark.is_copied_before(start)? {
         return Err(TieredError::Other(format!(
             "tieredStoreUrl is not set, but the messages before physical offset {start} are only in an \
              object store. Set the key again. If nobody needs these messages, delete the file {}",
@@ -127,6 +148,7 @@ pub(crate) struct UploadStatus {
     /// Another master that has written since this broker became master. It is never forgotten, because a
     /// quiet master looks like one that has stopped.
     pub other_writer: Option<String>,
+    pub shorter_retention: Option<ShorterRetention>,
 }
 
 /// A read that needs the object store. Nothing is fetched until it is awaited or started.
@@ -151,10 +173,15 @@ impl PendingRead {
         Ok(self.pins)
     }
 
-    /// Fetches in the background, for a caller that tries again later.
+    /// Fetches in the background, for a caller that tries again later. Some of these reads keep their pages
+    /// until then, because many of them would push each other out of the cache for ever.
     pub fn start(self) {
-        let host = self.tiered.objects.host.clone();
-        host.spawn(Box::pin(self.wait().map(drop)));
+        let tiered = self.tiered.clone();
+        tiered.objects.host.clone().spawn(Box::pin(async move {
+            if let (Ok(_pins), Ok(_turn)) = (self.wait().await, tiered.pinned_reads.try_acquire()) {
+                tiered.objects.host.sleep(PINNED_READ_MS).await;
+            }
+        }));
     }
 }
 
@@ -170,13 +197,14 @@ pub struct TieredStore {
     /// The monotonic time until which a master with `siteMaxBehindMillis` may take changes.
     lease_end: AtomicI64,
     pub(crate) cache: Arc<ObjectCache>,
+    pinned_reads: Semaphore,
     read_ahead: Mutex<ReadAhead>,
     /// `None` until the copier has found this log's objects.
     catalog: Mutex<Option<Arc<ObjectCatalog>>>,
     pub(crate) status: Mutex<UploadStatus>,
     /// Results of [`first_message`](Self::first_message). A request for all queues of a topic needs more
     /// pages than the cache holds.
-    firsts: Mutex<BTreeMap<SearchKey, (QueueOffset, Millis)>>,
+    firsts: Mutex<BTreeMap<SearchKey, Option<(QueueOffset, Millis)>>>,
 }
 
 impl TieredStore {
@@ -221,7 +249,7 @@ impl TieredStore {
         }
         // The log of a new replica will begin later, and it must not take the rest for expired.
         if store.min_physical_offset().0 == 0 {
-            mark.note_copied()?;
+            mark.note_copied(0)?;
         }
         let status = Mutex::new(UploadStatus {
             copied_at: host.now(),
@@ -238,6 +266,7 @@ impl TieredStore {
             claim,
             lease_end: i64::MIN.into(),
             cache,
+            pinned_reads: Semaphore::new(PINNED_READS_MAX),
             read_ahead: Mutex::default(),
             catalog: Mutex::default(),
             firsts: Mutex::default(),
@@ -313,6 +342,10 @@ impl TieredStore {
     pub(crate) fn allow_deletions(&self) {
         let (catalog, log_start) =
             (self.catalog().unwrap_or_default(), self.store.min_physical_offset().0);
+        // A loss is still reported while the disk has its records, because they can be copied again.
+        let expired = catalog.indexes.expired().map(|start| 0..start.to.offset);
+        let gone = expired.into_iter().chain(catalog.indexes.lost().iter().cloned());
+        self.objects.set_dispensable(gone.map(|it| it.start..it.end.min(log_start)).collect());
         // Nobody knows the indexes before one that cannot be read.
         let end = catalog.indexes.end().filter(|_| catalog.fault.is_none());
         let end = end.map_or(0, |end| end.offset - 1);
@@ -352,8 +385,11 @@ impl TieredStore {
         Ok(())
     }
 
-    /// Records how long this master wants objects to stay. Returns the time that counts now.
-    pub(crate) async fn agree_on_retention(&self, source: &Arc<dyn UploadSource>) -> Result<i64> {
+    /// Records how long this master wants objects to stay.
+    pub(crate) async fn agree_on_retention(
+        &self,
+        source: &Arc<dyn UploadSource>,
+    ) -> Result<retention::AgreedRetention> {
         let (source, TieredOptions { keep_ms, writer, .. }) = (source.clone(), &self.options);
         let wanted_ms = match *keep_ms {
             Some(keep_ms) => {
@@ -387,6 +423,7 @@ impl TieredStore {
             error: failure.map(|(error, _)| error.to_string()),
             failing_millis: failing.unwrap_or(0) as u64,
             other_writer: status.other_writer.clone(),
+            shorter_retention: status.shorter_retention.filter(|_| status.is_master),
             stored_bytes: stored.unwrap_or(0),
             requests,
         }
@@ -475,26 +512,37 @@ impl TieredStore {
         queue: &TieredQueue,
         QueueOffset(offset): QueueOffset,
         time: Millis,
+        missing_start: MissingStart,
     ) -> std::result::Result<Option<(QueueOffset, Millis)>, PendingRead> {
         let (queue, tiered) = (queue.clone(), self.clone());
-        let key = (
-            queue.state.start,
-            queue.queue,
-            queue.topic.clone(),
-            offset.max(queue.offsets().start),
-            time,
-        );
-        if let Some(first) = lock(&self.firsts).get(&key) {
-            return Ok(Some(*first));
+        let offset = offset.max(queue.offsets().start);
+        let period = (missing_start == MissingStart::Skip)
+            .then(|| self.objects.host.monotonic().0 / SKIPPING_SEARCH_MS);
+        let mut key = (queue.state.start, queue.queue, queue.topic.clone(), offset, time, None);
+        for period in [period, None] {
+            key.5 = period;
+            if let Some(first) = lock(&self.firsts).get(&key) {
+                return Ok(*first);
+            }
         }
         self.attempt(move |lookup| async move {
-            let found = lookup.find(&queue, SeekTarget { offset, time }).await?;
+            let target = SeekTarget { offset, time };
+            let found = match lookup.find(&queue, target).await {
+                Err(TieredError::Missing(_)) if period.is_some() => {
+                    key.5 = period;
+                    lookup.find_after_missing_start(&queue, target).await?
+                }
+                found => found?,
+            };
             let first = found.messages.first().map(|first| (first.queue_offset, first.store_time));
             let mut firsts = lock(&tiered.firsts);
             if firsts.len() >= CACHED_SEARCHES_MAX {
                 firsts.clear();
             }
-            firsts.extend(first.map(|first| (key, first)));
+            // Later indexes can have a message that this search has not found.
+            if first.is_some() || key.5.is_some() {
+                firsts.insert(key, first);
+            }
             Ok(first)
         })
     }

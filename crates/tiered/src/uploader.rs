@@ -27,6 +27,7 @@ use crate::name::{LogPosition, ObjectKind, ObjectName, ObjectsByEnd};
 use crate::object::{EncodedObject, ObjectHeader, RestoreRequirement};
 use crate::objects::ObjectListing;
 use crate::options::UploadSource;
+use crate::ownership::begins_in_log;
 use crate::segment::LogChunk;
 use crate::tiered_store::TieredStore;
 
@@ -355,8 +356,8 @@ impl UploadWorker {
             return Ok(());
         }
         let mark = tiered.mark.clone();
-        let was_copied =
-            start > 0 && blocking(&*tiered.objects.host, move || mark.is_marked_copied()).await?;
+        let was_copied = start > 0
+            && blocking(&*tiered.objects.host, move || mark.is_copied_before(start)).await?;
         if was_copied
             && let Some((index, error)) = unreadable
             && log.has_listed_end(index).await?
@@ -439,10 +440,13 @@ impl LocalLog {
     /// Compares the end of an index with the log, or else an object that follows the index. Any log can
     /// have the same filler, so only records prove something.
     async fn has_index(&self, index: ObjectName) -> Result<bool> {
-        let (objects, end) = (&self.tiered.objects, index.to.offset);
-        if end <= self.tiered.store.min_physical_offset().0 {
+        let (objects, store, end) = (&self.tiered.objects, &self.tiered.store, index.to.offset);
+        if end <= store.min_physical_offset().0 {
             for next in objects.list(ObjectKind::Segment, end..end + 1).await?.into_keys() {
-                if next.from == index.to && next.has_records() && self.has_segment(next).await? {
+                if next.from == index.to
+                    && next.has_records()
+                    && intact(begins_in_log(objects, store, next).await)? == Some(true)
+                {
                     return Ok(true);
                 }
             }
@@ -494,7 +498,8 @@ impl LocalLog {
         let (objects, mark) = (&self.tiered.objects, self.tiered.mark.clone());
         let catalog = ObjectCatalog::load(&self.tiered.cache.reader(), last, starts, known).await?;
         // A full disk needs the deletions that the catalog allows. The next index tries again.
-        if let Err(error) = blocking(&*objects.host, move || mark.note_copied()).await {
+        let root = catalog.indexes.root().unwrap_or(last).from.offset;
+        if let Err(error) = blocking(&*objects.host, move || mark.note_copied(root)).await {
             skua_coverage::warn!(%error, "a start without the object store would not be refused");
         }
         self.tiered.set_catalog(Some(catalog));
@@ -527,6 +532,16 @@ impl LocalLog {
             LogChunk::read(store, from, limit, input)?.encode(store, kind, sizes, output, head)
         };
         blocking(&*self.tiered.objects.host, encode).await
+    }
+
+    /// Whether a part of the log deletes a topic.
+    async fn deletes_topic(&self, from: LogPosition, limit: u64) -> Result<bool> {
+        let tiered = self.tiered.clone();
+        let search = move || {
+            let chunk = LogChunk::read(&tiered.store, from, limit, BytesMut::new())?;
+            Ok(chunk.deletes_topic(tiered.options.topic_changes))
+        };
+        blocking(&*self.tiered.objects.host, search).await
     }
 
     async fn needs(&self) -> Result<RestoreRequirement> {
@@ -691,9 +706,16 @@ impl Uploader {
                 let host = &*log.tiered.objects.host;
                 *put = Some(Task::spawn(host, async move { objects.put(object).await }));
             }
-            let Some((kind, from, limit)) = self.next_object(log, dispatched) else {
+            let Some((mut kind, mut from, mut limit)) = self.next_object(log, dispatched) else {
                 return Ok(());
             };
+            // A segment replaces the tails from the local log. That must not bring an erased topic back.
+            if kind == ObjectKind::Tail {
+                limit = limit.min(dispatched);
+                if log.deletes_topic(from, limit).await? {
+                    (kind, from) = (ObjectKind::Segment, self.sealed());
+                }
+            }
             if self.asked.is_none() {
                 self.asked = Some(log.needs().await?);
             }

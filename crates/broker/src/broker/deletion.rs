@@ -71,6 +71,12 @@ struct DeletionRecord {
     done: u64,
 }
 
+/// The topics whose deletion a record of [`DELETION_QUEUE_ID`] starts.
+pub(crate) fn started_topics(record: &Record<'_>) -> BTreeSet<String> {
+    let logged = json::from_trusted::<DeletionRecord>(record.body()).ok();
+    logged.and_then(|it| it.started).unwrap_or_default().topics
+}
+
 /// The deletions of this master that are in the log but not done, by their queue offset.
 #[derive(Default)]
 pub(crate) struct PendingDeletions {

@@ -13,7 +13,7 @@ use skua_store::{
     BoundaryType, ConsumeQueueEntry, ExtraFilters, ReadLimits, ReadResult, ReadStatus, Store,
     UncheckedRecord,
 };
-use skua_tiered::{Message, PendingRead, TieredQueue, TieredStore};
+use skua_tiered::{Message, MissingStart, PendingRead, TieredQueue, TieredStore};
 
 use crate::clock::BrokerClock;
 use crate::error::RequestError;
@@ -91,14 +91,24 @@ impl MessageReader<'_> {
 
     /// The offset of the first message that consumers can get. Reads the disk.
     pub(crate) fn min_offset(self, topic: &str, queue: QueueId) -> Result<u64, PendingRead> {
+        self.first_visible(topic, queue, MissingStart::Fail)
+    }
+
+    fn first_visible(
+        self,
+        topic: &str,
+        queue: QueueId,
+        missing: MissingStart,
+    ) -> Result<u64, PendingRead> {
         let local = self.local_min(topic, queue);
         match self.cutoff(self.topics.get(topic).as_deref()) {
-            Some(RetentionCutoff::All(time)) => self.first_since(topic, queue, time),
+            Some(RetentionCutoff::All(time)) => self.first_since(topic, queue, time, missing),
             cutoff => match (self.remote(topic, queue, local)?, cutoff) {
                 (None, _) => Ok(local),
                 (Some(kept), None) => Ok(kept.offsets().start),
                 (Some(kept), Some(RetentionCutoff::Remote(time) | RetentionCutoff::All(time))) => {
-                    Ok(self.first_remote(&kept, 0, time)?.map_or(local, |first| first.0.min(local)))
+                    let first = self.first_remote(&kept, 0, time, missing)?;
+                    Ok(first.map_or(local, |first| first.0.min(local)))
                 }
             },
         }
@@ -109,14 +119,21 @@ impl MessageReader<'_> {
         kept: &TieredQueue,
         from: u64,
         time: Millis,
+        missing: MissingStart,
     ) -> Result<Option<(u64, Millis)>, PendingRead> {
         let Some(tiered) = self.tiered else { return Ok(None) };
-        let first = tiered.first_message(kept, QueueOffset(from), time)?;
+        let first = tiered.first_message(kept, QueueOffset(from), time, missing)?;
         Ok(first.map(|(offset, time)| (offset.0, time)))
     }
 
     /// The first stored message from `time` on, or the end of the queue.
-    fn first_since(self, topic: &str, queue: QueueId, time: Millis) -> Result<u64, PendingRead> {
+    fn first_since(
+        self,
+        topic: &str,
+        queue: QueueId,
+        time: Millis,
+        missing: MissingStart,
+    ) -> Result<u64, PendingRead> {
         // In this order, because a file may be deleted in between.
         let found =
             self.store.offset_by_time(topic, queue, time, BoundaryType::Lower).map_or(0, |it| it.0);
@@ -125,10 +142,11 @@ impl MessageReader<'_> {
             return Ok(found);
         }
         let Some(kept) = self.remote(topic, queue, local)? else { return Ok(found) };
-        Ok(self.first_remote(&kept, 0, time)?.map_or(local, |first| first.0.min(local)))
+        Ok(self.first_remote(&kept, 0, time, missing)?.map_or(local, |first| first.0.min(local)))
     }
 
-    /// Like [`Store::offset_by_time`].
+    /// Like [`Store::offset_by_time`]. It finds the first message that exists if the oldest objects are
+    /// missing, so that an operator can move a group there.
     pub(crate) fn offset_by_time(
         self,
         topic: &str,
@@ -141,16 +159,17 @@ impl MessageReader<'_> {
         if local.is_none() || self.tiered.is_none() && cutoff.is_none() {
             return Ok(local.map(|it| it.0));
         }
+        let first_since = |time| self.first_since(topic, queue, time, MissingStart::Skip);
         let found = match boundary {
-            BoundaryType::Lower => self.first_since(topic, queue, time)?,
-            BoundaryType::Upper => self.first_since(topic, queue, time.plus(1))?.saturating_sub(1),
+            BoundaryType::Lower => first_since(time)?,
+            BoundaryType::Upper => first_since(time.plus(1))?.saturating_sub(1),
         };
         // A search among the local messages must not depend on the object store.
         if found >= self.local_min(topic, queue) && !matches!(cutoff, Some(RetentionCutoff::All(_)))
         {
             return Ok(Some(found));
         }
-        Ok(Some(found.max(self.min_offset(topic, queue)?)))
+        Ok(Some(found.max(self.first_visible(topic, queue, MissingStart::Skip)?)))
     }
 
     /// The store time of a message; `None` if it does not exist. Reads the disk.
@@ -170,7 +189,9 @@ impl MessageReader<'_> {
         match self.remote(topic, queue, local)?.filter(|kept| kept.offsets().contains(&offset)) {
             Some(kept) if offset + 1 == kept.offsets().end => Ok(Some(kept.last_time())),
             Some(kept) => {
-                Ok(self.first_remote(&kept, offset, Millis(i64::MIN))?.map(|first| first.1))
+                let first =
+                    self.first_remote(&kept, offset, Millis(i64::MIN), MissingStart::Fail)?;
+                Ok(first.map(|first| first.1))
             }
             None => Ok(None),
         }

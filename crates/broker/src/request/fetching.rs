@@ -1,20 +1,17 @@
 //! Requests that need messages from the object store. No thread waits for it: the handler stops where it
 //! lacks something, and runs again when that is in memory.
 
-use std::ops::Range;
 use std::pin::pin;
 
 use futures_util::future::{Either, join_all, select};
 use skua_protocol::blocking::block_in_place;
 use skua_protocol::service::ServiceOutcome;
-use skua_protocol::{Command, Millis, QueueId};
-use skua_store::{ExtraFilters, ReadLimits, ReadStatus};
+use skua_protocol::{Command, Millis};
 use skua_tiered::{PendingRead, PinnedPages, TieredError};
 
 use super::context::{HandlerOutcome, HandlerResult, RequestContext, reply};
 use super::handler_spec::HandlerThread;
 use crate::broker::Broker;
-use crate::broker::messages::MessageReader;
 use crate::error::RequestError;
 
 /// A request gives up after this time, even if each of its fetches succeeds.
@@ -75,7 +72,7 @@ fn again(
 }
 
 /// Waits for `pending`, and repeats `attempt` until it needs no further fetch.
-pub(super) async fn until_fetched<T>(
+pub(crate) async fn until_fetched<T>(
     broker: &Broker,
     mut pending: PendingRead,
     mut attempt: impl FnMut() -> Result<T, PendingRead>,
@@ -93,36 +90,6 @@ pub(super) async fn until_fetched<T>(
             }
             Err(next) => next,
         };
-    }
-}
-
-impl Broker {
-    /// For a drill: reads the first and the last message of a queue as a consumer would, and returns the
-    /// queue's offsets. Waits for the disk.
-    pub async fn read_ends(&self, topic: &str, queue: QueueId) -> Result<Range<u64>, String> {
-        let (messages, limits) = (MessageReader::from(self), ReadLimits { max_messages: 1 });
-        let attempt = || {
-            let end = self.store.max_offset(topic, queue).map_or(0, |end| end.0);
-            let offsets = messages.min_offset(topic, queue)?..end;
-            for offset in offsets.clone().take(1).chain(offsets.clone().next_back()) {
-                let more = ExtraFilters::default();
-                let read =
-                    messages.read((topic, queue), offset as i64, limits, &mut |_| true, more)?;
-                if read.status != ReadStatus::Found {
-                    return Ok(Err(format!(
-                        "the read at offset {offset} ends with {:?}",
-                        read.status
-                    )));
-                }
-            }
-            Ok(Ok(offsets))
-        };
-        match block_in_place(attempt) {
-            Ok(result) => result,
-            Err(pending) => {
-                until_fetched(self, pending, attempt).await.map_err(|it| it.to_string())?
-            }
-        }
     }
 }
 

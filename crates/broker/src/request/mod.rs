@@ -19,7 +19,7 @@ mod empty_light_queues;
 #[cfg(test)]
 mod empty_store;
 mod failed_send;
-mod fetching;
+pub(crate) mod fetching;
 mod forward;
 mod group;
 mod ha;

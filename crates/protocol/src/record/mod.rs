@@ -67,7 +67,8 @@ const SIZE_POSITION: usize = 0;
 const MAGIC_POSITION: usize = SIZE_POSITION + 4;
 const BODY_CRC_POSITION: usize = MAGIC_POSITION + 4;
 const QUEUE_ID_POSITION: usize = BODY_CRC_POSITION + 4;
-const FLAG_POSITION: usize = QUEUE_ID_POSITION + 4;
+/// The position of the flag that the user has set. It has four bytes.
+pub const FLAG_POSITION: usize = QUEUE_ID_POSITION + 4;
 const QUEUE_OFFSET_POSITION: usize = FLAG_POSITION + 4;
 const PHYSICAL_OFFSET_POSITION: usize = QUEUE_OFFSET_POSITION + 8;
 const SYS_FLAG_POSITION: usize = PHYSICAL_OFFSET_POSITION + 8;

@@ -75,7 +75,12 @@ impl BrokerRole {
             }
             Ok((servers, grpc))
         };
-        let options = NodeOptions { settings, store_host: given.host, address: given.text.clone() };
+        let options = NodeOptions {
+            settings,
+            store_host: given.host,
+            address: given.text.clone(),
+            replicates: true,
+        };
         let (node, (servers, grpc)) = BrokerNode::start(&runtime, options, open_ports).await?;
         let broker = node.broker();
         let names = &broker.current_settings().broker;

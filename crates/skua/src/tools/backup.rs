@@ -1,24 +1,38 @@
 //! `skua backup`: lists, verifies and restores the copy of a broker in its object store.
 
+use std::cell::RefCell;
 use std::io::{IsTerminal, Write};
+use std::ops::{Range, RangeInclusive};
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::Context;
+use bytes::Bytes;
 use serde_json::json;
+use skua_admin::client::{ClusterClient, split_addresses};
+use skua_admin::failure::AdminError;
 use skua_admin::table::{bytes, table};
 use skua_admin::time::with_millis;
-use skua_config::Settings;
+use skua_admin::topic_copy::{TopicCopy, TopicSource};
+use skua_broker::{Broker, topic_changes};
+use skua_config::{BrokerRole, Settings};
 use skua_node::{
-    DrillReport, Runtime, missing_in_backup, open_backup, restore_target, with_causes,
+    DrillReport, Runtime, ScratchBroker, missing_in_backup, open_backup, restore_target,
+    with_causes, with_scratch_broker,
 };
-use skua_protocol::Millis;
+use skua_protocol::{Millis, QueueId};
 use skua_remoting::ClientOptions;
 use skua_tiered::{
-    Backup, BackupGeneration, RestorePlan, RestoreStep, RestoreTarget, TieredError, ToolOptions,
+    Backup, BackupGeneration, ErasureReport, RestorePlan, RestoreStep, RestoreTarget, TieredError,
+    ToolOptions, TopicDeletion,
 };
 
+use crate::security::tool_options;
 use crate::{clock, runtime};
+
+/// The longest wait for an answer of the broker that gets a topic back.
+const RESTORE_CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(clap::Subcommand)]
 pub(crate) enum BackupCommand {
@@ -42,6 +56,15 @@ pub(crate) enum BackupCommand {
     /// End the backup of a stopped master for a planned move. That broker does not start again, and a
     /// restore is then known to lack nothing
     Seal(BrokerConfigArgs),
+    /// Send the messages that a deleted topic had to the running broker again, with the offsets of its groups.
+    /// Other topics do not change. Exits with 1 if the backup lacks messages
+    RestoreTopic(RestoreTopicArgs),
+    /// Overwrite the messages of a deleted topic in the object store. Nothing can undo that. Exits with 1 if
+    /// an object may still have some
+    EraseTopic(EraseTopicArgs),
+    /// Give up the objects that are missing or damaged for good, so that consumers go on after them. Deletes
+    /// nothing
+    AcceptLoss(AcceptLossArgs),
 }
 
 #[derive(clap::Args)]
@@ -69,6 +92,57 @@ pub(crate) struct VerifyArgs {
     /// Leave out the log files that start after this time
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     to: Option<Millis>,
+}
+
+impl VerifyArgs {
+    fn times(&self) -> anyhow::Result<RangeInclusive<Millis>> {
+        let times = self.from.unwrap_or(Millis(i64::MIN))..=self.to.unwrap_or(Millis(i64::MAX));
+        anyhow::ensure!(!times.is_empty(), "--from is after --to");
+        Ok(times)
+    }
+}
+
+#[derive(clap::Args)]
+pub(crate) struct AcceptLossArgs {
+    #[command(flatten)]
+    objects: VerifyArgs,
+    /// Accept the losses [default: only show them]
+    #[arg(short, long)]
+    yes: bool,
+}
+
+#[derive(clap::Args)]
+pub(crate) struct EraseTopicArgs {
+    #[command(flatten)]
+    broker: BrokerConfigArgs,
+    /// A topic that was deleted. If it was created again, its new messages stay
+    #[arg(short, long, value_name = "NAME")]
+    topic: String,
+    /// Erase the messages [default: only show when the topic was deleted]
+    #[arg(short, long)]
+    yes: bool,
+}
+
+#[derive(clap::Args)]
+#[command(mut_arg("time", |it| it.help(
+    "Take the topic as it was at this time: \"YYYY-MM-DD HH:MM:SS\", or milliseconds since 1970 [default: \
+     just before its last deletion]"
+)))]
+pub(crate) struct RestoreTopicArgs {
+    #[command(flatten)]
+    plan: PlanArgs,
+    /// The topic in the backup
+    #[arg(short, long, value_name = "NAME")]
+    topic: String,
+    /// The name of the restored topic [default: the same]
+    #[arg(long = "as", value_name = "NAME")]
+    new_name: Option<String>,
+    /// Name servers, `host:port` separated by `;` [default: namesrvAddr of the configuration file]
+    #[arg(short, long, value_name = "ADDRS")]
+    namesrv: Option<String>,
+    /// The command uses and empties the subfolder skua-drill of this folder
+    #[arg(long, value_name = "FOLDER")]
+    folder: PathBuf,
 }
 
 #[derive(clap::Args)]
@@ -122,10 +196,12 @@ impl BackupCommand {
         match self {
             Self::List { broker, .. }
             | Self::Verify(VerifyArgs { broker, .. })
+            | Self::AcceptLoss(AcceptLossArgs { objects: VerifyArgs { broker, .. }, .. })
+            | Self::EraseTopic(EraseTopicArgs { broker, .. })
             | Self::Seal(broker) => broker,
-            Self::Restore(RestoreArgs { plan, .. }) | Self::Drill(DrillArgs { plan, .. }) => {
-                &plan.broker
-            }
+            Self::Restore(RestoreArgs { plan, .. })
+            | Self::Drill(DrillArgs { plan, .. })
+            | Self::RestoreTopic(RestoreTopicArgs { plan, .. }) => &plan.broker,
         }
     }
 }
@@ -153,6 +229,11 @@ pub(crate) fn run(what: &BackupCommand, settings: anyhow::Result<Settings>) -> E
             BackupCommand::Verify(args) => verify(&backup, args).await,
             BackupCommand::Restore(args) => restore(&backup, args, &runtime, &settings).await,
             BackupCommand::Drill(args) => drill(&backup, args, &runtime, &settings).await,
+            BackupCommand::RestoreTopic(args) => {
+                restore_topic(&backup, args, &runtime, &settings).await
+            }
+            BackupCommand::EraseTopic(args) => erase_topic(&backup, args).await,
+            BackupCommand::AcceptLoss(args) => accept_loss(&backup, args).await,
             BackupCommand::Seal(_) => {
                 backup.seal(runtime.disk(), settings.store.store_path_root_dir.as_ref()).await?;
                 tell!("the backup is sealed. Restore it now; this broker does not start again");
@@ -223,19 +304,140 @@ impl GenerationRow<'_> {
     }
 }
 
-async fn verify(
-    backup: &Backup,
-    &VerifyArgs { from, to, .. }: &VerifyArgs,
-) -> anyhow::Result<ExitCode> {
-    let times = from.unwrap_or(Millis(i64::MIN))..=to.unwrap_or(Millis(i64::MAX));
-    anyhow::ensure!(!times.is_empty(), "--from is after --to");
-    let faults = backup.verify(times, progress_bar("verified")).await?;
+async fn verify(backup: &Backup, args: &VerifyArgs) -> anyhow::Result<ExitCode> {
+    let faults = backup.verify(args.times()?, progress_bar("verified")).await?;
+    backup.generations().last().into_iter().for_each(tell_accepted_losses);
     faults.iter().for_each(|fault| tell!("{fault}"));
     if !faults.is_empty() {
         return Ok(ExitCode::from(1));
     }
-    tell!("all objects {}are intact", if from.or(to).is_some() { "of that time " } else { "" });
+    let which = if args.from.or(args.to).is_some() { "of that time " } else { "" };
+    tell!("all objects {which}are intact");
     Ok(ExitCode::SUCCESS)
+}
+
+fn tell_accepted_losses(generation: &BackupGeneration) {
+    for Range { start, end } in generation.accepted_losses() {
+        tell!("the loss of the physical offsets {start} to {end} was accepted");
+    }
+}
+
+async fn accept_loss(backup: &Backup, args: &AcceptLossArgs) -> anyhow::Result<ExitCode> {
+    let losses = backup.find_losses(args.objects.times()?, progress_bar("verified")).await?;
+    for loss in &losses {
+        let (Range { start, end }, (after, until)) = (loss.offsets(), loss.times);
+        let after =
+            if after.0 > 0 { format!("after {} and ", with_millis(after)) } else { "".into() };
+        tell!(
+            "{} of the commit log are lost, from physical offset {start} to {end}. They were stored \
+             {after}up to {}",
+            bytes((end - start) as f64),
+            with_millis(until)
+        );
+        if args.yes {
+            backup.accept_loss(loss).await?;
+        }
+    }
+    match (losses.is_empty(), args.yes) {
+        (true, _) => {
+            tell!("no index and no segment of an index is lost, apart from accepted losses")
+        }
+        (false, true) => tell!(
+            "the losses are accepted. Within tieredStoreCopyMillis, consumers go on after these messages"
+        ),
+        (false, false) => {
+            tell!("nothing was changed. If you cannot put these objects back, add --yes");
+            return Ok(ExitCode::from(1));
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn last_deletion(backup: &Backup, topic: &str) -> anyhow::Result<TopicDeletion> {
+    let deletion = backup.last_deletion(topic, topic_changes, progress_bar("searched")).await?;
+    tell!("the topic {topic} was deleted at {}", with_millis(deletion.time));
+    Ok(deletion)
+}
+
+async fn erase_topic(backup: &Backup, args: &EraseTopicArgs) -> anyhow::Result<ExitCode> {
+    let deletion = last_deletion(backup, &args.topic).await?;
+    anyhow::ensure!(args.yes, "nothing was changed. To erase its messages for good, add --yes");
+    let ErasureReport { records, objects, faults } =
+        backup.erase(&deletion, progress_bar("erased")).await?;
+    tell!("erased {records} messages in {objects} objects");
+    faults.iter().for_each(|fault| tell!("{fault}. It may still have messages of the topic"));
+    tell!(
+        "the disks of the brokers have the messages until their files expire. A bucket with versions \
+         also keeps the old versions of the objects"
+    );
+    Ok(ExitCode::from(u8::from(!faults.is_empty())))
+}
+
+/// A topic of a scratch broker.
+struct RestoredTopic<'a>(&'a Broker, &'a str);
+
+impl TopicSource for RestoredTopic<'_> {
+    async fn offsets(&self, queue: i32) -> Result<Range<u64>, String> {
+        self.0.readable_offsets(self.1, QueueId(queue as u32)).await
+    }
+
+    async fn read(&self, queue: i32, offset: u64) -> Result<(Bytes, u64), String> {
+        self.0.read_records(self.1, QueueId(queue as u32), offset).await
+    }
+}
+
+async fn restore_topic(
+    backup: &Backup,
+    args: &RestoreTopicArgs,
+    runtime: &Runtime,
+    settings: &Settings,
+) -> anyhow::Result<ExitCode> {
+    let RestoreTopicArgs { plan: wanted, topic, new_name, namesrv, folder } = args;
+    let (new_name, broker_name) =
+        (new_name.as_ref().unwrap_or(topic), &settings.broker.broker_name);
+    let name_servers = split_addresses(namesrv.as_ref().unwrap_or(&settings.broker.namesrv_addr));
+    let cluster = ClusterClient::with(tool_options()?, name_servers, RESTORE_CALL_TIMEOUT);
+    let plain = |error: AdminError| anyhow::anyhow!(error.plain());
+    let copy = TopicCopy::prepare(&cluster, broker_name, new_name).await.map_err(plain)?;
+    let plan = if wanted.time.is_some() || wanted.generation.is_some() {
+        wanted.plan(backup).await?
+    } else {
+        let deletion = last_deletion(backup, topic).await?;
+        backup
+            .plan_before(&deletion, topic_changes, wanted.skip_damaged)
+            .await
+            .map_err(|it| wanted.advise(it))?
+    };
+    anyhow::ensure!(!plan.erased_topics.contains(topic), "the topic {topic} was erased");
+    let send = async |ScratchBroker { broker, plan, .. }: ScratchBroker<'_>| {
+        let moment = with_millis(plan.last_stored);
+        let config = broker.topic_config(topic);
+        let config =
+            config.with_context(|| format!("the broker had no topic {topic} at {moment}"))?;
+        let offsets = broker.unfinished_offsets(topic).map_err(anyhow::Error::msg)?;
+        let bar = RefCell::new(progress_bar_of("sent", |count| format!("{count} messages")));
+        let progress = |done, all| bar.borrow_mut()(done, all);
+        let sent = copy.run(&RestoredTopic(broker, topic), config, offsets, progress).await;
+        let sent = sent.map_err(plain).with_context(|| {
+            format!(
+                "{new_name} is not complete. The same command goes on where this one has stopped"
+            )
+        })?;
+        tell!("sent {sent} messages. {new_name} at {broker_name} has the messages of {moment}");
+        tell_gaps(backup, plan);
+        plan.losses.iter().for_each(|loss| tell!("{loss}"));
+        Ok(ExitCode::from(u8::from(!plan.losses.is_empty())))
+    };
+    let place = (&*std::path::absolute(folder)?, BrokerRole::Slave);
+    with_scratch_broker((runtime, settings), (backup, plan), place, restore_progress(), send).await
+}
+
+/// Says which messages a restore lacks without a fault.
+fn tell_gaps(backup: &Backup, plan: &RestorePlan) {
+    if let Some(time) = plan.expired_until {
+        tell!("the messages up to {} have expired, and are not restored", with_millis(time));
+    }
+    tell_accepted_losses(&backup.generations()[plan.generation]);
 }
 
 impl PlanArgs {
@@ -281,8 +483,10 @@ async fn drill(
 ) -> anyhow::Result<ExitCode> {
     let (plan, folder) = (args.plan.plan(backup).await?, std::path::absolute(&args.folder)?);
     let (moment, log_bytes) = (plan.last_stored, plan.to.0 - plan.from.0);
+    let (place, progress) = ((&*folder, BrokerRole::AsyncMaster), restore_progress());
     let DrillReport { restore_time, start_time, queues, messages, faults } =
-        skua_node::drill(runtime, settings, (backup, plan), &folder, restore_progress()).await?;
+        with_scratch_broker((runtime, settings), (backup, plan), place, progress, skua_node::drill)
+            .await?;
     if args.json {
         let report = json!({
             "lastStored": moment.0, "logBytes": log_bytes, "restoreMillis": restore_time.as_millis(),
@@ -328,8 +532,9 @@ async fn restore(
         tell!("the old brokers of this name are not fenced until the new one may write: {refusal}");
     }
     missing_in_backup(settings).into_iter().for_each(|warning| tell!("{warning}"));
-    if let Some(time) = plan.expired_until {
-        tell!("the messages up to {} have expired, and are not restored", with_millis(time));
+    tell_gaps(backup, &plan);
+    for topic in &plan.erased_topics {
+        tell!("the topic {topic} was erased, so its messages have no content");
     }
     if let Some(offset) = plan.unchecked_until {
         tell!(
@@ -356,13 +561,18 @@ async fn restore(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Draws a bar on a terminal. Elsewhere it prints a line for each tenth.
+/// A progress bar for bytes.
 fn progress_bar(verb: &'static str) -> impl FnMut(u64, u64) {
+    progress_bar_of(verb, |count| bytes(count as f64))
+}
+
+/// Draws a bar on a terminal. Elsewhere it prints a line for each tenth.
+fn progress_bar_of(verb: &'static str, amount: fn(u64) -> String) -> impl FnMut(u64, u64) {
     const PROGRESS_BAR_WIDTH: usize = 40;
     let (is_terminal, mut shown) = (std::io::stderr().is_terminal(), 0);
     move |done, all| {
         let percent = (u128::from(done) * 100 / u128::from(all.max(1))) as usize;
-        let text = format!("{percent:3} % {verb}, {} of {}", bytes(done as f64), bytes(all as f64));
+        let text = format!("{percent:3} % {verb}, {} of {}", amount(done), amount(all));
         let mut out = std::io::stderr();
         if is_terminal {
             let (bar, end) = (

@@ -15,9 +15,9 @@ use skua_protocol::{Millis, QueueId, QueueOffset};
 use skua_store::disk::SimDisk;
 use skua_store::{Disk, KeyKind, KeyQuery, Store};
 use skua_tiered::{
-    Backup, Bucket, BucketError, ListedObject, ListedPage, ObjectSizes, PendingRead, RestoreTarget,
-    TieredError, TieredOptions, TieredRuntime, TieredStore, ToolOptions, UploadSource,
-    UploadWorker,
+    Backup, Bucket, BucketError, ListedObject, ListedPage, MissingStart, ObjectSizes, PendingRead,
+    RestoreTarget, TieredError, TieredOptions, TieredRuntime, TieredStore, ToolOptions,
+    UploadSource, UploadWorker,
 };
 
 use super::{START, edit, record, store_options};
@@ -258,7 +258,10 @@ async fn read(world: &Arc<World>) -> Option<bool> {
     let by_key = tiered.find_by_key(query, store.appended()).await;
     for id in 0..2 {
         let queue = fetched(|| tiered.queue("T", QueueId(id))).await??;
-        fetched(|| tiered.first_message(&queue, QueueOffset(0), START.plus(30))).await;
+        fetched(|| {
+            tiered.first_message(&queue, QueueOffset(0), START.plus(30), MissingStart::Fail)
+        })
+        .await;
         for offset in queue.offsets().step_by(4).take(8) {
             let messages = fetched(|| tiered.messages(&queue, QueueOffset(offset))).await?;
             let position = messages.first()?.physical_offset;
