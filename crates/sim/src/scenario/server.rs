@@ -10,6 +10,8 @@ use skua_seeds::Random;
 use skua_store::Disk;
 use skua_store::disk::{CrashKind, DiskFaults, SimDisk, SyncStall};
 
+use skua_tiered::Backup;
+
 use super::{Scenario, logs};
 use crate::disk::{CallFault, FailingCalls};
 use crate::machine::{Machine, RunningBroker};
@@ -147,6 +149,12 @@ impl Server {
         let machine = self.machine.clone();
         let restore = async move { machine.restore_with_losses(None, None, skips_damage).await };
         self.sim.block_on(restore).map_err(|error| format!("{error:#}"))
+    }
+
+    /// Runs a tool on the backup of this broker.
+    pub fn with_backup<T: 'static>(&self, tool: impl AsyncFnOnce(Backup) -> T + 'static) -> T {
+        let machine = self.machine.clone();
+        self.sim.block_on(async move { tool(machine.backup().await.expect("a backup")).await })
     }
 
     /// Runs `skua backup seal`.

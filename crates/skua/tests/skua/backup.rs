@@ -33,7 +33,7 @@ const TOPIC_NOT_EXIST: i64 = 17;
 /// A broker whose topic `orders` has one queue. The older half of it is gone from the disk.
 struct Site {
     broker: Broker,
-    _namesrv: Namesrv,
+    namesrv: Namesrv,
     client: RawClient,
     /// The acknowledged messages of `orders`.
     orders: Vec<Stored>,
@@ -50,8 +50,7 @@ impl Site {
         // A broker without access control ignores the signature.
         let client = RawClient::new(&broker.addr).signing_as(ADMIN);
         client.make_topic("orders", 1);
-        let mut site =
-            Self { broker, _namesrv: namesrv, client, orders: Vec::new(), bucket, _scene: scene };
+        let mut site = Self { broker, namesrv, client, orders: Vec::new(), bucket, _scene: scene };
         site.fill_ten_files();
         site
     }
@@ -253,6 +252,82 @@ fn a_restore_to_a_moment_brings_a_deleted_topic_back_and_overwrites_nothing() {
 }
 
 #[test]
+fn one_topic_comes_back_into_the_running_broker() {
+    let site = Site::start(&[]);
+    let (client, scratch) = (&site.client, site.bucket.with_extension("scratch"));
+    let folder = scratch.to_str().expect("a text");
+    let restore = ["restore-topic", "-n", &site.namesrv.addr, "--folder", folder, "-t"];
+    let run = |more: &[&str]| tiered::backup(&site.broker, &[&restore[..], more].concat());
+    let says = |more: &[&str], code: i32, text: &str| {
+        let output = run(more);
+        let said =
+            String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned();
+        assert!(
+            output.status.code() == Some(code) && said.contains(text),
+            "{}: {said}",
+            output.status
+        );
+    };
+    let configure = |line: &str| client.call(25, json!({}), line.as_bytes());
+    let mut orders = site.orders.clone();
+    orders.push(client.send("orders", 0, "large", 20_000));
+    orders.push(client.send_with("orders", 0, "delayed", 0, &[("DELAY", "1")]));
+    client.read("orders", 0, orders.len());
+    ["early", "late", "workers"].into_iter().for_each(|group| client.put_group(group, true));
+    client.commit("early", "orders", 0, 7);
+    client.commit("late", "orders", 0, orders.len() as i64);
+    client.make_topic("jobs", 1);
+    let jobs: Vec<_> = (0..4).map(|nth| client.send("jobs", 0, &format!("job-{nth}"), 0)).collect();
+    client.assert_has("jobs", &jobs);
+    site.acknowledge(&site.pop("3600000"), 0);
+    client.make_topic("notes", 1);
+    client.make_topic("urgent", 4);
+    let urgent = client.send_with("urgent", 0, "first", 0, &[("_SYS_MSG_PRIORITY_", "3")]);
+    // A query puts the offset into the log.
+    assert!(["early", "late"].iter().all(|group| client.committed(group, "orders", 0) > 0));
+    says(&["orders"], 2, "--as");
+    ["orders", "jobs", "urgent"]
+        .into_iter()
+        .for_each(|it| drop(client.call(215, json!({ "topic": it }), b"")));
+    let note = client.send("notes", 0, "later", 0);
+    tiered::wait_copied(client);
+
+    configure("maxMessageSize=10000");
+    says(&["orders"], 2, "goes on where this one has stopped");
+    assert_eq!(client.pull("orders", 0, 0).code, NO_PERMISSION);
+    let send = json!({
+        "a": "producers", "b": "orders", "c": "TBW102", "d": "1", "e": "0", "f": "0", "g": "0", "h": "0",
+    });
+    assert_eq!(client.ask(310, send, b"between the old messages").code, NO_PERMISSION);
+    configure("maxMessageSize=60000");
+    says(&["orders"], 0, "sent 2 messages");
+    let ids = |all: Vec<Stored>| Vec::from_iter(all.into_iter().map(|it| (it.name, it.unique_id)));
+    let restored = client.read("orders", 0, orders.len()).iter().map(Stored::of).collect();
+    assert_eq!(ids(restored), ids(orders.clone()));
+    let offsets = ["early", "late"].map(|group| client.committed(group, "orders", 0));
+    assert_eq!(offsets, [7, orders.len() as i64]);
+    client.send("orders", 0, "new", 0);
+    client.assert_has("notes", &[note]);
+
+    says(&["jobs"], 0, "sent 4 messages");
+    let again = Vec::from_iter(site.pop("3600000").messages().iter().map(name));
+    assert!(again.ends_with(&["job-1", "job-2", "job-3"].map(str::to_owned)), "{again:?}");
+    configure("maxMessagesPerSecondOfTopic=40");
+    says(&["orders", "--as", "old-orders"], 0, "sent 82 messages");
+    says(&["urgent"], 0, "sent 1 messages");
+    assert_eq!(Stored::of(&client.read("urgent", 3, 1)[0]).unique_id, urgent.unique_id);
+    says(&["unknown"], 2, "has no deletion");
+
+    let erase = ["erase-topic", "-t", "orders"];
+    assert_eq!(tiered::backup(&site.broker, &erase).status.code(), Some(2));
+    assert!(
+        tiered::backup_ok(&site.broker, &[&erase[..], &["--yes"]].concat()).contains("erased 83 ")
+    );
+    says(&["orders", "--as", "erased-orders"], 2, "was erased");
+    tiered::backup_ok(&site.broker, &["verify"]);
+}
+
+#[test]
 fn verify_names_a_missing_and_a_damaged_object() {
     let mut site = Site::start(&[]);
     let first_stored = site.client.read("orders", 0, 1)[0].store_timestamp.0;
@@ -280,6 +355,11 @@ fn verify_names_a_missing_and_a_damaged_object() {
     // The neighbours of a missing object tell only its physical offset, with which its name begins.
     assert!(out.contains(&missing[..20]), "no {missing} in {out}");
     assert!(out.contains(damaged.as_str()), "no {damaged} in {out}");
+
+    assert_eq!(tiered::backup(&site.broker, &["accept-loss"]).status.code(), Some(1));
+    assert_eq!(tiered::backup(&site.broker, &["verify"]).status.code(), Some(1));
+    tiered::backup_ok(&site.broker, &["accept-loss", "--yes"]);
+    assert!(tiered::backup_ok(&site.broker, &["verify"]).contains("was accepted"));
 }
 
 #[test]

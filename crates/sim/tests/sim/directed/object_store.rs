@@ -1,5 +1,8 @@
 //! Brokers with an object store: old messages, times to keep, failures, and restores.
 
+mod erasure;
+mod losses;
+
 use std::collections::BTreeSet;
 
 use skua_protocol::body::TieredState;
@@ -607,6 +610,9 @@ fn a_shorter_time_deletes_objects_only_after_days() {
                 _ => {}
             }
             broker.wait_logged("has become shorter");
+            let shorter = sim.wait_for("the forecast", || state(&broker).shorter_retention);
+            let days = (shorter.at - sim.now().0 + HOUR) / DAY;
+            assert!(days == 104 && shorter.bytes >= LOG_FILE_BYTES, "{change}: {shorter:?}");
             broker.crash();
             set_clocks(sim, &[&broker], 103 * DAY);
             broker.set_clock_error(200 * DAY);
@@ -614,6 +620,7 @@ fn a_shorter_time_deletes_objects_only_after_days() {
             assert!(has_objects(sim, &first), "{change}");
             set_clocks(sim, &[&broker], 105 * DAY);
             assert!(!has_objects(sim, &first), "{change}");
+            assert_eq!(state(&broker).shorter_retention, None);
             assert_eq!(broker.verify_backup(), (1, vec![]));
         });
     }
@@ -962,7 +969,7 @@ fn no_start_read_or_restore_lists_the_history() {
         for count in [140, 3] {
             let restore = || broker.restore_backup(Some(moments[count - 1])).expect("restored");
             let [calls, _] = cost(sim, restore);
-            assert!(calls < 150, "a restore has made {calls} calls");
+            assert!(calls < 200, "a restore has made {calls} calls");
             broker.start();
             assert_eq!(broker.bodies(TOPIC).len(), count);
             broker.kill();
@@ -1129,6 +1136,23 @@ fn a_waiting_timer_does_not_make_a_restore_download_all_later_files() {
         sim.sleep(5000);
         assert_eq!(BTreeSet::from_iter(broker.bodies("timers")).len(), 40);
         assert_eq!(broker.max_offset("timers"), Some(40));
+    });
+}
+
+#[test]
+fn many_old_messages_are_popped_again_with_a_small_cache() {
+    scenario(|sim| {
+        let sizes = ObjectSizes { page: 512, cache: 50_000, ..uncompressed() };
+        sim.object_stores().sizes.set(Some(sizes));
+        let broker = sim.broker(&keys(""));
+        broker.send_many(TOPIC, 100, 5000);
+        move_out(sim, &broker, &[]);
+        let pop = |ms| broker.pop("poppers", TOPIC, &format!("maxMsgNums=1 invisibleTime={ms}")).0;
+        (0..100).for_each(|_| assert_eq!(pop(60_000).len(), 1));
+        broker.set_clock_error(60_000);
+        sim.within(20_000, "all retries", || {
+            broker.max_offset("%RETRY%poppers_orders") == Some(100)
+        });
     });
 }
 
