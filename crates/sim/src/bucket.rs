@@ -1,7 +1,8 @@
 //! Object stores in memory, which fail in the ways of real ones.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::ops::Range;
 use std::rc::Rc;
 
@@ -84,6 +85,10 @@ pub struct ObjectStore {
     pub downloaded: Cell<usize>,
     /// The health from this number of calls on.
     pub fails_at: Cell<Option<(usize, BucketHealth)>>,
+    /// The hosts that have deleted a segment or an index.
+    pub(crate) deleters: RefCell<BTreeSet<IpAddr>>,
+    /// The hosts whose calls fail at once.
+    pub(crate) cut_off: RefCell<BTreeSet<IpAddr>>,
 }
 
 impl ObjectStore {
@@ -98,7 +103,7 @@ impl ObjectStore {
     }
 }
 
-pub(crate) struct SimBucket(pub SendWrapper<(SimExecutor, Rc<ObjectStore>)>);
+pub(crate) struct SimBucket(pub SendWrapper<(SimExecutor, Rc<ObjectStore>, IpAddr)>);
 
 type BucketFuture<T> = BoxFuture<Result<T, BucketError>>;
 
@@ -108,7 +113,7 @@ impl SimBucket {
         &self,
         effect: impl FnOnce(&ObjectStore, Millis) -> Result<T, BucketError> + 'static,
     ) -> BucketFuture<T> {
-        let ((world, store), (answer, answered)) = ((*self.0).clone(), oneshot::channel());
+        let ((world, store, host), (answer, answered)) = ((*self.0).clone(), oneshot::channel());
         let failed = || Err(BucketError::Failed("connection reset".to_owned()));
         let own = world.clone();
         world.spawn(OPERATOR_TASK_OWNER, async move {
@@ -116,7 +121,8 @@ impl SimBucket {
             if let Some((_, health)) = store.fails_at.get().filter(|it| it.0 == store.calls.get()) {
                 store.health.set(health);
             }
-            let health = store.health.get();
+            let is_cut_off = store.cut_off.borrow().contains(&host);
+            let health = if is_cut_off { BucketHealth::Down } else { store.health.get() };
             let is_flaky = |chances| health == BucketHealth::Flaky && own.one_in(chances);
             let delay = |is_late| {
                 own.sleep(if is_late {
@@ -203,9 +209,12 @@ impl Bucket for SimBucket {
     }
 
     fn delete(&self, path: &str) -> BucketFuture<()> {
-        let path = path.to_owned();
+        let (path, host) = (path.to_owned(), self.0.2);
         self.call(move |store, _| {
             store.check_writable()?;
+            if path.ends_with(".segment") || path.ends_with(".index") {
+                store.deleters.borrow_mut().insert(host);
+            }
             store.objects.borrow_mut().remove(&path);
             Ok(())
         })

@@ -34,6 +34,9 @@ enum Step {
     TopicDeletion,
     /// Traffic, while the bucket takes new objects but has this fault.
     Degraded(BucketHealth),
+    /// A restore makes a new broker, while the old one runs and cannot reach the bucket. It reaches the bucket
+    /// again when the clocks have gone on.
+    Replacement,
 }
 
 #[derive(Clone)]
@@ -58,13 +61,16 @@ pub(crate) struct RetentionCheck {
     broker: Rc<Machine>,
     bucket: Rc<ObjectStore>,
     client: Rc<Client>,
+    /// The brokers that restores have replaced. They keep running.
+    replaced: Vec<Rc<Machine>>,
     now: Expectation,
 }
 
 impl RetentionCheck {
     pub(crate) fn new(cluster: &Rc<Cluster>, broker: Rc<Machine>, bucket: Rc<ObjectStore>) -> Self {
         let client = Client::new(&cluster.route.to(broker.addr()));
-        Self { cluster: cluster.clone(), broker, bucket, client, now: Expectation::default() }
+        let (replaced, now) = Default::default();
+        Self { cluster: cluster.clone(), broker, bucket, client, replaced, now }
     }
 
     pub(crate) async fn run(mut self) -> anyhow::Result<()> {
@@ -76,6 +82,7 @@ impl RetentionCheck {
             TopicDeletion,
             Degraded(Slow),
             Degraded(Archived),
+            Replacement,
         ];
         kinds.retain(|step| world.one_in(if matches!(step, Degraded(_)) { 4 } else { 2 }));
         kinds.extend([Traffic, TimePasses, TimePasses, BrokerRetention]);
@@ -83,6 +90,9 @@ impl RetentionCheck {
         for step in [Traffic].into_iter().chain((0..8).map(|_| world.pick(&kinds))) {
             world.fork(self.take(step)).await.with_context(|| format!("at the step {step:?}"))?;
             moments.push(self.now.clone());
+            let deleters = self.bucket.deleters.borrow();
+            let old = self.replaced.iter().find(|it| deleters.contains(&it.host.ip));
+            ensure!(old.is_none(), "a replaced broker has deleted objects at the step {step:?}");
         }
         moments.retain(|moment| self.now.time.since(moment.time) < GRACE_MS);
         self.restore(world.pick(&moments)).await.context("after months")
@@ -108,7 +118,7 @@ impl RetentionCheck {
     }
 
     async fn take(&mut self, step: Step) -> anyhow::Result<()> {
-        let world = self.cluster.world();
+        let world = self.cluster.world().clone();
         let hours = world.pick(&RETENTION_HOURS);
         match step {
             Step::Traffic | Step::Degraded(_) => {
@@ -125,7 +135,24 @@ impl RetentionCheck {
                 self.bucket
                     .clock_error_ms
                     .update(|ms| ms + world.pick(&[2, 70, 120, 2400]) * HOUR_MS);
-                self.broker.set_clock_error(self.bucket.clock_error_ms.get());
+                for broker in self.replaced.iter().chain([&self.broker]) {
+                    broker.set_clock_error(self.bucket.clock_error_ms.get());
+                }
+                self.bucket.cut_off.take();
+            }
+            Step::Replacement => {
+                let new = self.cluster.servers.spare();
+                new.set_keys(&[(
+                    "tieredStoreUrl",
+                    &self.broker.key("tieredStoreUrl").unwrap_or_default(),
+                )]);
+                new.set_clock_error(self.bucket.clock_error_ms.get());
+                self.bucket.cut_off.borrow_mut().insert(self.broker.host.ip);
+                new.restore_backup(None, None).await?;
+                self.bucket.deleters.take();
+                self.client = Client::new(&self.cluster.route.to(new.addr()));
+                self.replaced.push(std::mem::replace(&mut self.broker, new));
+                self.start_with(self.now.broker_hours).await?;
             }
             Step::BrokerRetention => {
                 self.broker.stop_or_kill().await;

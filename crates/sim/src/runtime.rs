@@ -248,7 +248,11 @@ impl Network for SimRuntime {
 
     fn bucket(&self, url: &str) -> anyhow::Result<Arc<dyn Bucket>> {
         let store = self.ports.object_stores.at(url);
-        Ok(Arc::new(SimBucket(SendWrapper::new((self.world().clone(), store)))))
+        Ok(Arc::new(SimBucket(SendWrapper::new((
+            self.world().clone(),
+            store,
+            self.process.host.ip,
+        )))))
     }
 }
 

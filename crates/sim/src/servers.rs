@@ -171,7 +171,9 @@ impl Servers {
 
     /// An empty machine with the name and the keys of `broker-a`. It knows no other server.
     pub(crate) fn spare(&self) -> Rc<Machine> {
-        let machine = self.outside_broker("broker-a", SPARE_HOST);
+        let is_spare = |it: &&Rc<Machine>| it.host.ip != ip(SUCCESSOR_HOST);
+        let earlier = self.outside.borrow().iter().filter(is_spare).count() as u8;
+        let machine = self.outside_broker("broker-a", SPARE_HOST - earlier);
         machine.set_keys(&[("namesrvAddr", ""), ("fetchNamesrvAddrByAddressServer", "false")]);
         machine
     }

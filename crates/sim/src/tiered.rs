@@ -306,6 +306,57 @@ fn restore_with_faults(
     Ok(false)
 }
 
+/// Restores the oldest and the newest moment that `skua backup list` offers for each generation, and one
+/// between them. Returns true if the logs of one generation have exactly the `expected` records of their
+/// moments. The other generations are logs that their masters have lost.
+fn check_offered_moments(
+    cluster: &Cluster,
+    spare: &Rc<Machine>,
+    expected: &[Vec<Bytes>],
+    dice: &mut Random,
+) -> anyhow::Result<bool> {
+    let (world, own) = (cluster.world(), spare.clone());
+    let offers = finish(world, async move {
+        let (backup, mut offers) = (own.backup().await?, Vec::new());
+        for (nth, generation) in backup.generations().iter().enumerate() {
+            let oldest = backup.oldest_moment(nth).await?;
+            offers.extend(oldest.map(|oldest| (nth, oldest, generation.last_stored())));
+        }
+        Ok(offers)
+    })?;
+    let expected =
+        Vec::from_iter(expected.iter().flatten().filter_map(|it| Record::parse(it).ok()));
+    let mut has_history = false;
+    for (nth, oldest, newest) in offers {
+        let between = oldest.plus(dice.below(newest.since(oldest).max(0) as u64 + 1) as i64);
+        let mut is_history = true;
+        for moment in [oldest, between, newest] {
+            spare.lose_store();
+            let own = spare.clone();
+            let restore = async move { own.restore_backup(Some(nth), Some(moment)).await };
+            let restored = finish(world, restore);
+            // With a clock that was set back, a time names several moments.
+            if restored.is_err() && cluster.plan.faults.contains(&Fault::ClockJumps) {
+                is_history = false;
+                continue;
+            }
+            restored.with_context(|| format!("`list` offers {moment:?} of generation {nth}"))?;
+            let store = spare.open_store();
+            let (start, log) = (store.min_physical_offset().0, LogSnapshot::of(&store));
+            let Some(log) = log else { continue };
+            is_history &= log.time <= moment
+                && expected.iter().all(|record| {
+                    let at = record.physical_offset() as u64;
+                    let restored = log.records.get(&at).map(|it| &it[..]);
+                    at < start
+                        || restored == (record.store_timestamp() <= moment).then(|| record.bytes())
+                });
+        }
+        has_history |= is_history;
+    }
+    Ok(has_history)
+}
+
 fn check(cluster: &Rc<Cluster>, moments: &[LogSnapshot]) -> anyhow::Result<()> {
     let (world, stores) = (cluster.world(), &cluster.route.site.ports.object_stores);
     world.run_until(world.now().plus(WAIT_TIMEOUT_MS), || master(cluster).is_some());
@@ -342,6 +393,12 @@ fn check(cluster: &Rc<Cluster>, moments: &[LogSnapshot]) -> anyhow::Result<()> {
         );
     }
     let mut dice = Random(!cluster.plan.fault_seed());
+    let offered = check_offered_moments(cluster, &spare, &expected, &mut Random(!dice.0))?;
+    let may_mislead = cluster.plan.faults.contains(&Fault::ClockJumps);
+    ensure!(
+        offered || may_mislead,
+        "no generation has the master's messages at each of its moments"
+    );
     if dice.one_in(8) {
         stores.at(COPY_URL).health.set(BucketHealth::Flaky);
         let result = restore(generations.checked_sub(1), None);
@@ -377,7 +434,6 @@ fn check(cluster: &Rc<Cluster>, moments: &[LogSnapshot]) -> anyhow::Result<()> {
             }
             return Ok(());
         }
-        let may_mislead = cluster.plan.faults.contains(&Fault::ClockJumps);
         ensure!(generation.is_some() || may_mislead, "the restore succeeds, but lacks messages");
     }
     bail!("no generation has the master's messages")

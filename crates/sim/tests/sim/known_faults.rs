@@ -80,25 +80,6 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         },
     },
     KnownFault {
-        name: "a power cut before the first index stops the backup of a log whose first files are gone",
-        seed: Some(1000000006949),
-        anomalies: &[FailedCommand],
-        matches: |it| {
-            it.plan.has(Feature::ExpiredStart)
-                && it.says("has no index of this commit log")
-                && it.says("stored_bytes: 0,")
-        },
-    },
-    KnownFault {
-        name: "a broker whose log is cut in its first file finds no index of it",
-        seed: Some(204671),
-        anomalies: &[NoConvergence, FailedCommand],
-        matches: |it| {
-            it.logged(EVER, 0, "the commit log is truncated")
-                && it.logged(EVER, 0, "has no index of this commit log")
-        },
-    },
-    KnownFault {
         name: "a damaged queue stays short if its saved bounds are damaged too",
         seed: None,
         anomalies: &[NoRecovery],
@@ -184,15 +165,6 @@ const KNOWN_FAULTS: &[KnownFault] = &[
         },
     },
     KnownFault {
-        name: "retries from the object store push each other out of the cache",
-        seed: None,
-        anomalies: &[SkippedMessage],
-        matches: |it| {
-            let text = "it is being fetched from the object store";
-            it.logged(-200_000, EVER, text)
-        },
-    },
-    KnownFault {
         name: "a thread with deadlines syncs the log after damage or a failed read",
         seed: Some(17000000004091),
         anomalies: &[Panic],
@@ -248,16 +220,6 @@ const KNOWN_FAULTS: &[KnownFault] = &[
             it.plan.brokers == BrokerTopology::Controlled
                 && it.logged(EVER, EVER, "cannot be read yet")
                 && it.has(EVER, EVER, |what| matches!(what, EventKind::Note(text) if text.contains("may have a copy cannot be reached")))
-        },
-    },
-    KnownFault {
-        name: "a broker whose log was truncated at its first file serves no older messages",
-        seed: None,
-        anomalies: &[FailedCommand],
-        matches: |it| {
-            it.says("OFFSET_TOO_SMALL")
-                && it.logged(EVER, 0, "the commit log is truncated")
-                && it.logged(EVER, 0, "consume queue has a gap")
         },
     },
     KnownFault {
