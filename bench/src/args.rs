@@ -57,6 +57,10 @@ pub(crate) struct Args {
     /// brokers on the same files. Writes `store.md` and `store.json`.
     #[arg(long, value_name = "DIR", conflicts_with_all = ["gate", "large"])]
     pub store: Option<PathBuf>,
+    /// Measure a broker whose object store is as far away as a cloud, and compare the figures with their
+    /// limits. Run it as root, in the root of the repository.
+    #[arg(long, conflicts_with_all = ["gate", "large", "list", "readme", "store"])]
+    pub object_store: bool,
     /// With --store: most MiB that one measurement writes. The log for the starts has a quarter of
     /// that.
     #[arg(long, default_value_t = 2048, value_parser = clap::value_parser!(u64).range(64..))]

@@ -26,10 +26,11 @@ mod warm_up;
 mod workload;
 
 use std::path::PathBuf;
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 use std::{fs, io};
 
 use clap::Parser;
+use skua_interop::skua_binary;
 
 use args::Args;
 use machine::Machine;
@@ -79,6 +80,12 @@ fn run(args: &Args) -> io::Result<ExitCode> {
     }
     if args.large {
         return large::run(args);
+    }
+    if args.object_store {
+        // The tests with real object stores have the server and the slow gateway.
+        let mut command = Command::new("interop/object_store/rates.py");
+        command.env("SKUA_BIN", skua_binary()).env("TMPDIR", args.servers_dir().canonicalize()?);
+        return Ok(ExitCode::from(u8::from(!command.status()?.success())));
     }
     if let Some(dir) = &args.store {
         store::run(args, dir)?;
