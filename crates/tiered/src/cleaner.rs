@@ -79,7 +79,7 @@ impl ObjectCleaner {
         self.check_next_index(chain).await
     }
 
-    /// What will expire at the end of the grace period, if there is one.
+    /// Returns the time and the size of the deletion at the end of the grace period, if there is one.
     async fn forecast(
         &self,
         chain: &IndexChain,

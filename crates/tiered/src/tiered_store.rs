@@ -58,7 +58,7 @@ const PINNED_READ_MS: i64 = 2500;
 /// part is the period in which a search counts that has gone around missing objects.
 type SearchKey = (u64, u32, SmolStr, u64, Millis, Option<i64>);
 
-/// What a search does if the oldest objects are missing, and nobody has accepted that loss.
+/// The behaviour of a search if the oldest objects are missing, and nobody has accepted that loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MissingStart {
     Fail,

@@ -1,4 +1,4 @@
-//! What tools read from a broker that they have restored into a scratch folder. It has no ports.
+//! Tools use these methods to read a broker that they have restored into a scratch folder. It has no ports.
 
 use std::ops::Range;
 

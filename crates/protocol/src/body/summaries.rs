@@ -320,7 +320,7 @@ pub struct TieredState {
     pub requests: TieredRequests,
 }
 
-/// What a shorter retention time will delete in an object store.
+/// The first deletion that a shorter retention time will cause in an object store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ShorterRetention {
