@@ -84,6 +84,17 @@ impl Endpoint {
         let topic = self.topic_name(queue.topic.as_ref())?;
         let name = self.group_name(request.group.as_ref())?;
         self.check_consumer(caller, &topic, &name)?;
+        let is_push = request.auto_renew;
+        let answer = is_push.then(|| {
+            let is_kept = |id: &&str| (1..=ATTEMPT_ID_LEN_MAX).contains(&id.len());
+            let queue =
+                RequestedQueue { topic: topic.clone(), broker: broker.clone(), id: queue.id };
+            ReceiveResponse::new(caller, queue, request.attempt_id.as_deref().filter(is_kept))
+        });
+        // Before any wait, because the client's next call can overtake this one.
+        if let Some(answer) = &answer {
+            self.give_back_soon(&client, client.asks(answer, self.runtime.now()), true);
+        }
         let group = self.group(&client, &name).await?;
         client.assume(|| assumed(&request));
         let invisible_ms = match request.auto_renew {
@@ -102,19 +113,11 @@ impl Endpoint {
         let tags = (kind == "TAG" && expression != "*").then(|| expression.into());
         let max = request.batch_size.clamp(0, BATCH_SIZE_MAX);
         let attempt_id = request.attempt_id.as_deref().map(Into::into);
-        // The broker itself repeats the answer to an ordered pop.
-        let is_ordered = group.fifo || group.lite_of.is_some();
-        let is_kept = |id: &&str| !is_ordered && (1..=ATTEMPT_ID_LEN_MAX).contains(&id.len());
-        let attempt = request.attempt_id.as_deref().filter(is_kept);
-        let is_push = request.auto_renew;
-        let answer = is_push.then(|| {
-            let queue =
-                RequestedQueue { topic: topic.clone(), broker: broker.clone(), id: queue.id };
-            Arc::new(ReceiveResponse::new(caller, queue, attempt))
+        let answer = answer.map(|mut answer| {
+            // The broker itself repeats the answer to an ordered pop.
+            answer.attempt.take_if(|_| group.fifo || group.lite_of.is_some());
+            Arc::new(answer)
         });
-        if let Some(answer) = &answer {
-            self.give_back_soon(&client, client.asks(answer, now), true);
-        }
         let pop = PopRequest {
             answer,
             resource: queue.topic.unwrap_or_default(),
