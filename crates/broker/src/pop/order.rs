@@ -320,16 +320,24 @@ impl ConsumerOrderInfos {
         info.blocked_until(invisible_time).is_some_and(|until| now < until)
     }
 
-    /// Notes an acknowledgement.
+    /// Notes an acknowledgement. `store_time` returns that of the message which has this offset now.
     pub(crate) fn ack(
         &self,
         group_queue: GroupQueue<&str>,
         offset: i64,
         pop_time: i64,
+        store_time: impl FnOnce() -> Option<Millis>,
     ) -> OrderedAckResult {
         let mut table = lock(&self.table);
         let Some(info) = table.get_mut(group_queue) else {
-            return OrderedAckResult::Commit(offset.saturating_add(1));
+            drop(table);
+            // The popped message may have been lost with its pop, and a later one gets its offset.
+            return match store_time() {
+                Some(stored) if stored.0 <= pop_time => {
+                    OrderedAckResult::Commit(offset.saturating_add(1))
+                }
+                _ => OrderedAckResult::Stale,
+            };
         };
         if info.offsets.is_empty() {
             return OrderedAckResult::Unknown;

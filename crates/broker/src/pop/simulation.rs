@@ -528,6 +528,7 @@ fn ordered_pops_keep_their_order_over_restarts() {
                         GroupQueue { topic: TOPIC, group: "g", queue: 0 },
                         offset,
                         pop_time,
+                        || Some(Millis(i64::MIN)),
                     ) {
                         OrderedAckResult::Commit(next) => {
                             assert!(next >= committed, "from {committed} back to {next}");
@@ -584,7 +585,12 @@ fn ordered_pops_keep_their_order_over_restarts() {
             };
             orders.popped(GroupQueue { topic: TOPIC, group: "g", queue: 0 }, &pop);
             assert_eq!(
-                orders.ack(GroupQueue { topic: TOPIC, group: "g", queue: 0 }, committed, now),
+                orders.ack(
+                    GroupQueue { topic: TOPIC, group: "g", queue: 0 },
+                    committed,
+                    now,
+                    || None
+                ),
                 OrderedAckResult::Commit(committed + 1)
             );
             committed += 1;

@@ -137,6 +137,11 @@ fn append(
     Ok(broker.pops().append_pop_entries(revive_queue, entries, on_connection, now)?)
 }
 
+pub(super) fn store_time(broker: &Broker, key: GroupQueue<&str>, offset: i64) -> Option<Millis> {
+    let queue = skua_protocol::QueueId(key.queue.try_into().ok()?);
+    broker.store.store_time(key.topic, queue, skua_protocol::QueueOffset(offset.try_into().ok()?))
+}
+
 /// Acknowledges messages of an ordered queue. This commits the group's offset, and lets other
 /// clients of the group pop.
 fn ack_ordered(
@@ -158,7 +163,7 @@ fn ack_ordered(
         return Ok(());
     }
     // A replica can bring a later offset during a pop. The pop must still get its acknowledgements.
-    match broker.tables.orders.ack(key, offset, pop_time) {
+    match broker.tables.orders.ack(key, offset, pop_time, || store_time(broker, key, offset)) {
         OrderedAckResult::Commit(next) => {
             check_kept("consumerGroup", group)?;
             broker.tables.offsets.make_room(group, topic, queue..=queue, || peer.holder())?;

@@ -32,7 +32,7 @@ fn javas_file_is_read_and_written() {
         NOW.plus(1000)
     ));
     assert_eq!(
-        orders.ack(GroupQueue { topic: "T", group: "g", queue: 3 }, 6, NOW.0),
+        orders.ack(GroupQueue { topic: "T", group: "g", queue: 3 }, 6, NOW.0, || Some(Millis(0))),
         OrderedAckResult::Commit(7)
     );
     orders.save().expect("in memory");
@@ -48,29 +48,29 @@ fn acknowledgements_count_for_their_own_pop() {
     let orders = ConsumerOrderInfos::open(ConfigFile::new(memory_files(), ORDER_INFO_FILE))
         .expect("nothing");
     assert_eq!(
-        orders.ack(GroupQueue { topic: "T", group: "g", queue: 0 }, 4, 1),
+        orders.ack(GroupQueue { topic: "T", group: "g", queue: 0 }, 4, 1, || Some(Millis(0))),
         OrderedAckResult::Commit(5),
         "nothing is known of the queue"
     );
     orders.popped(GroupQueue { topic: "T", group: "g", queue: 0 }, &pop(&[4, 5, 7], None));
     assert_eq!(
-        orders.ack(GroupQueue { topic: "T", group: "g", queue: 0 }, 4, 1),
+        orders.ack(GroupQueue { topic: "T", group: "g", queue: 0 }, 4, 1, || Some(Millis(0))),
         OrderedAckResult::Stale
     );
     assert_eq!(
-        orders.ack(GroupQueue { topic: "T", group: "g", queue: 0 }, 6, NOW.0),
+        orders.ack(GroupQueue { topic: "T", group: "g", queue: 0 }, 6, NOW.0, || Some(Millis(0))),
         OrderedAckResult::Unknown
     );
     assert_eq!(
-        orders.ack(GroupQueue { topic: "T", group: "g", queue: 0 }, 5, NOW.0),
+        orders.ack(GroupQueue { topic: "T", group: "g", queue: 0 }, 5, NOW.0, || Some(Millis(0))),
         OrderedAckResult::Commit(4)
     );
     assert_eq!(
-        orders.ack(GroupQueue { topic: "T", group: "g", queue: 0 }, 4, NOW.0),
+        orders.ack(GroupQueue { topic: "T", group: "g", queue: 0 }, 4, NOW.0, || Some(Millis(0))),
         OrderedAckResult::Commit(7)
     );
     assert_eq!(
-        orders.ack(GroupQueue { topic: "T", group: "g", queue: 0 }, 7, NOW.0),
+        orders.ack(GroupQueue { topic: "T", group: "g", queue: 0 }, 7, NOW.0, || Some(Millis(0))),
         OrderedAckResult::Commit(8)
     );
     assert!(!orders.blocks(GroupQueue { topic: "T", group: "g", queue: 0 }, None, 0, NOW));

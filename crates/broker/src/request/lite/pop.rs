@@ -455,7 +455,8 @@ pub(crate) fn ack(
         return Ok(Command::success());
     }
     let orders = &broker.lite.orders;
-    match orders.ack(key, header.offset, receipt.pop_time) {
+    let store_time = || crate::request::ack::store_time(broker, key, header.offset);
+    match orders.ack(key, header.offset, receipt.pop_time, store_time) {
         OrderedAckResult::Commit(next) => {
             broker.tables.offsets.make_room(
                 group,

@@ -591,3 +591,27 @@ fn a_slave_does_not_bring_back_the_offset_of_a_lost_message() {
         });
     }
 }
+
+/// A proxy repeats an acknowledgement until the broker is back.
+#[test]
+fn the_acknowledgement_of_a_lost_ordered_message_skips_no_new_one() {
+    scenario(|sim| {
+        let broker = sim.broker("");
+        broker.create_topic(TOPIC, 1);
+        broker.create_group("ordered");
+        broker.stop();
+        let copy = broker.files("/store");
+        broker.start();
+        let pop = || broker.pop("ordered", TOPIC, "maxMsgNums=1 invisibleTime=60000 order=true").0;
+        send(&broker, "lost", 1);
+        let lost = sim.wait_for("the first message", || pop().pop());
+
+        broker.stop();
+        broker.restore(&copy);
+        broker.start();
+        broker.must(lost.ack.clone());
+        let new = send(&broker, "new", 1);
+        broker.must(lost.ack);
+        assert_eq!(sim.wait_for("the new message", || pop().pop()).body, new[0]);
+    });
+}
