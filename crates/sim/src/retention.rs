@@ -205,6 +205,14 @@ impl RetentionCheck {
         if generations > 1 {
             return Ok(());
         }
+        if let Ok(oldest) = self.broker.backup().await?.oldest_moment(0).await? {
+            let restored = self.broker.restore_backup(None, Some(oldest)).await;
+            // After the days of grace, a restore names the messages of a topic whose time became shorter.
+            if !restored.as_ref().is_err_and(|it| it.to_string().contains("have expired since")) {
+                restored.with_context(|| format!("`list` offers {oldest:?}"))?;
+            }
+            self.broker.lose_store();
+        }
         self.broker.restore_backup(None, (!is_newest).then_some(moment.time)).await?;
         self.start_with(moment.broker_hours).await?;
         let mut offset = 0;

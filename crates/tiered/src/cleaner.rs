@@ -202,20 +202,54 @@ impl ObjectCleaner {
         keep_ms: i64,
     ) -> Result<Option<ObjectName>> {
         let (store, reader) = (&self.tiered.store, self.tiered.cache.reader());
-        let needed_from = lock(&self.tiered.status).needed_from;
-        let needed_file = needed_from - needed_from % store.commit_log_file_size();
-        let until = store.min_physical_offset().0.min(needed_file);
-        let (mut at, mut last) = (chain.start().unwrap_or_default().offset, None);
-        for _ in 0..EXPIRED_INDEXES_MAX {
+        let is_old = |it: ObjectName| now.since(it.time) > keep_ms;
+        let (mut at, mut old) = (chain.start().unwrap_or_default().offset, Vec::new());
+        while old.len() < EXPIRED_INDEXES_MAX {
             at = chain.lost_at(at).map_or(at, |lost| lost.end);
             let next = intact(chain.containing(&reader, at).await)?.flatten();
-            let has_expired =
-                |it: &ObjectName| it.to.offset <= until && now.since(it.time) > keep_ms;
-            let Some(index) = next.filter(has_expired) else { break };
-            (at, last) = (index.to.offset, Some(index));
+            let Some(index) = next.filter(|it| is_old(*it)) else { break };
+            at = index.to.offset;
+            old.push(index);
         }
+        let log_start = store.min_physical_offset().0;
+        let Some(mut last) = old.last().copied().filter(|_| old[0].to.offset <= log_start) else {
+            return Ok(None);
+        };
+        if old.len() == EXPIRED_INDEXES_MAX {
+            last = intact(chain.last_where(&reader, is_old).await)?.flatten().unwrap_or(last);
+        }
+        let needed_from = self.needed_from(last, is_old).await?;
+        let until = log_start.min(needed_from - needed_from % store.commit_log_file_size());
         // A start needs a time, because tools compare it with the objects of other generations.
-        Ok(last.filter(|it| it.has_records()))
+        Ok(old.into_iter().rfind(|it| it.to.offset <= until).filter(|it| it.has_records()))
+    }
+
+    /// The physical offset from which the moments within the retention time need the log. The oldest of them has
+    /// the state of the last old segment or tail, which ends the index `last_old` or follows it.
+    async fn needed_from(
+        &self,
+        last_old: ObjectName,
+        is_old: impl Fn(ObjectName) -> bool,
+    ) -> Result<u64> {
+        let TieredStore { objects, store, status, cache, .. } = &*self.tiered;
+        let (newest, copied) = {
+            let status = lock(status);
+            (status.needed_from, status.copied)
+        };
+        let offsets = last_old.from.offset..last_old.to.offset + store.commit_log_file_size();
+        let listed = Vec::from_iter(objects.list(ObjectKind::Segment, offsets).await?.into_keys());
+        let after = |before: &ObjectName| {
+            let next = listed.iter().filter(|it| it.from == before.to && is_old(**it));
+            next.filter(|it| it.to.offset > it.from.offset).max_by_key(|it| it.to.offset).copied()
+        };
+        let first = listed.iter().copied().find(|it| it.to == last_old.to);
+        let Some(last) = std::iter::successors(first, after).last() else { return Ok(0) };
+        if Some(last.to.offset) == copied {
+            return Ok(newest);
+        }
+        let needs = intact(cache.reader().head(last).await)?.and_then(|head| head.needs);
+        // A restore of such a moment also needs its last record.
+        Ok(needs.map_or(0, |it| it.from).min(last.from.offset).min(newest))
     }
 
     /// The longest `reserve.time` in milliseconds that still counts in another generation. This log may lack

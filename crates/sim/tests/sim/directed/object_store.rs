@@ -55,6 +55,16 @@ fn move_out(sim: &Scenario, master: &Server, others: &[&Server]) {
     sim.until("deleted files", || [master].iter().chain(others).all(|it| log_start(it) >= end));
 }
 
+/// Like [`move_out`]. A further object then says that a restore does not need the deleted files.
+#[track_caller]
+fn release_objects(sim: &Scenario, master: &Server) {
+    move_out(sim, master, &[]);
+    for _ in 0..2 {
+        master.wait_send("filler");
+        wait_copied(sim, master);
+    }
+}
+
 /// Sets the clocks of the bucket and of these brokers ahead, and lets the cleaner do some rounds.
 fn set_clocks(sim: &Scenario, brokers: &[&Server], ahead_ms: i64) {
     brokers.iter().for_each(|broker| broker.set_clock_error(ahead_ms));
@@ -351,7 +361,7 @@ fn objects_expire_by_the_longest_time_and_by_both_clocks() {
         let bucket = sim.object_stores().at(URL);
         assert_eq!(set_reserve_time(&broker, "long", 10).code, 0);
         [TOPIC, "long"].into_iter().for_each(|topic| broker.send_many(topic, 5, 10));
-        move_out(sim, &broker, &[]);
+        release_objects(sim, &broker);
         let first = bucket.paths(".segment").remove(0);
         let is_kept_after = |of_broker: i64, of_bucket: i64| {
             broker.set_clock_error(of_broker * HOUR);
@@ -590,7 +600,7 @@ fn a_shorter_time_deletes_objects_only_after_days() {
             let hours = if change.ends_with("key") { -1 } else { 365 * 24 };
             assert_eq!(set_reserve_time(&broker, TOPIC, hours).code, 0);
             broker.send_many(TOPIC, 5, 10);
-            move_out(sim, &broker, &[]);
+            release_objects(sim, &broker);
             let first = [sim.object_stores().at(URL).paths(".segment").remove(0)];
             sim.sleep(5000);
             // The days without a broker do not count.

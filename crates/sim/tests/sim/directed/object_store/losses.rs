@@ -160,3 +160,25 @@ fn a_search_by_time_finds_the_first_message_that_exists_but_a_pull_skips_nothing
         });
     }
 }
+
+#[test]
+fn a_recent_moment_of_a_quiet_broker_keeps_the_old_objects_that_it_needs() {
+    scenario(|sim| {
+        let broker = sim.broker(&format!("{COPIES} tieredStoreFileReservedTime=24"));
+        broker.create_topic(TOPIC, 1);
+        broker.send_many("filler", 14, LOG_FILE_BYTES as usize / 4);
+        wait_copied(sim, &broker);
+        set_clocks(sim, &[&broker], 2 * DAY);
+        let quiet = moment(sim).plus(2 * DAY);
+
+        broker.stop();
+        broker.set(ZERO_RETENTION_CONF);
+        broker.start();
+        move_out(sim, &broker, &[]);
+        set_clocks(sim, &[&broker], 2 * DAY);
+        broker.stop();
+        broker.restore_backup(Some(quiet)).expect("the moment is within the retention time");
+        broker.start();
+        assert!(broker.has_topic(TOPIC));
+    });
+}
