@@ -19,9 +19,11 @@ pub fn keep_alive(socket: &TcpStream) -> io::Result<()> {
     SockRef::from(socket).set_tcp_keepalive(&probes.with_retries(2))
 }
 
-/// Ends a connection when bytes have waited for [`DEAD_PEER_TIMEOUT`] to be sent or acknowledged.
+/// Ends a connection when the other machine has been silent for [`DEAD_PEER_TIMEOUT`], whether bytes
+/// wait or not.
 pub(crate) fn set_dead_peer_timeout(socket: &TcpStream) -> io::Result<()> {
-    SockRef::from(socket).set_tcp_user_timeout(Some(DEAD_PEER_TIMEOUT))
+    SockRef::from(socket).set_tcp_user_timeout(Some(DEAD_PEER_TIMEOUT))?;
+    keep_alive(socket)
 }
 
 /// The reason why there is no connection. It comes from the last address that was tried.
@@ -39,9 +41,7 @@ pub enum DialError {
 /// address may have changed. The connection has the [`DEAD_PEER_TIMEOUT`].
 pub async fn dial(addr: &str, limit: Duration) -> Result<TcpStream, DialError> {
     let socket = dial_by(addr, Instant::now() + limit, connect).await?;
-    set_dead_peer_timeout(&socket)
-        .and_then(|()| keep_alive(&socket))
-        .map_err(DialError::Connect)?;
+    set_dead_peer_timeout(&socket).map_err(DialError::Connect)?;
     Ok(socket)
 }
 

@@ -52,10 +52,8 @@ pub struct Endpoint {
     /// False as soon as the process has ended. It may still run to its next wait, but nothing that
     /// it sends counts.
     pub is_alive: Rc<dyn Fn() -> bool>,
-    /// The connection ends if the other host is silent for this many milliseconds.
+    /// The connection ends if the other host is silent for this many milliseconds, also while it is idle.
     pub silence_limit_ms: Option<i64>,
-    /// That limit also holds while the connection is idle.
-    pub keeps_alive: bool,
     /// The longest delay of what this end sends.
     pub latency_ms: i64,
 }
@@ -255,7 +253,7 @@ impl<T: 'static> PipeFaults for Pipe<T> {
     }
 
     fn probe(self: Rc<Self>) {
-        if self.from.keeps_alive && !self.network.reaches(self.from.host, self.to) {
+        if self.from.silence_limit_ms.is_some() && !self.network.reaches(self.from.host, self.to) {
             self.stall();
         }
     }

@@ -214,13 +214,7 @@ impl Process {
     pub(crate) fn endpoint(self: &Rc<Self>, silence_limit_ms: Option<i64>) -> Endpoint {
         let process = self.clone();
         let is_alive = Rc::new(move || process.is_alive());
-        Endpoint {
-            host: self.host.ip,
-            is_alive,
-            silence_limit_ms,
-            keeps_alive: false,
-            latency_ms: 2,
-        }
+        Endpoint { host: self.host.ip, is_alive, silence_limit_ms, latency_ms: 2 }
     }
 
     pub(crate) fn is_frozen(&self) -> bool {

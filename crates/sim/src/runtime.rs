@@ -97,12 +97,11 @@ impl SimRuntimeState {
     }
 
     /// For the connections that this process opens.
-    fn endpoint(&self, keeps_alive: bool) -> Endpoint {
+    fn endpoint(&self) -> Endpoint {
         use InjectedBug::{SilentBrokersStayInUse, SilentConnectionsStay};
         let has_limit =
             !matches!(self.planted, Some(SilentConnectionsStay | SilentBrokersStayInUse));
-        let limited = self.process.endpoint(has_limit.then(|| millis(DEAD_PEER_TIMEOUT)));
-        Endpoint { keeps_alive: keeps_alive && has_limit, ..limited }
+        self.process.endpoint(has_limit.then(|| millis(DEAD_PEER_TIMEOUT)))
     }
 
     /// Threads run only when the system lets them and when the disk has answered.
@@ -203,7 +202,7 @@ impl Network for SimRuntime {
     fn connect<'a>(&'a self, addr: &'a str, limit: Duration) -> ScopedFuture<'a, DialedConnection> {
         local(async move {
             let (to, from) =
-                (self.ports.network.lookup(addr).map_err(DialError::Lookup)?, self.endpoint(true));
+                (self.ports.network.lookup(addr).map_err(DialError::Lookup)?, self.endpoint());
             let connected = self.world().within(millis(limit), self.ports.connect(&from, to)).await;
             let socket = connected.ok_or(DialError::Timeout)?.map_err(DialError::Connect)?;
             Ok((Box::new(ByteStream::new(socket)) as _, to))
@@ -235,7 +234,7 @@ impl Network for SimRuntime {
         let handler = options.proxied.as_ref().and_then(|proxied| proxied.handler.clone());
         let process = self.process.clone();
         let mut pool =
-            ConnectionPool::new(&self.ports, &self.process, self.endpoint(false), move |request| {
+            ConnectionPool::new(&self.ports, &self.process, self.endpoint(), move |request| {
                 if let Some(handler) = &handler {
                     crate::wire::serve_notice(&process, handler.clone(), request);
                 }
