@@ -56,6 +56,10 @@ pub trait BrokerRuntime: Send + Sync + 'static {
     /// the future is polled. The future ends when a registration that began after this call is
     /// done, or after a time limit.
     fn register(&self) -> BoxFuture<()>;
+    /// True if the last registration has failed at each name server.
+    fn is_unregistered(&self) -> bool {
+        false
+    }
     /// The topic's route at the name servers; `None` if no name server knows the topic.
     /// May be some seconds old, and older while no name server answers.
     fn route(&self, topic: &str) -> BoxFuture<Option<RouteData>>;

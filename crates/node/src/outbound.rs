@@ -3,7 +3,7 @@
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::future::select_ok;
 use futures_util::task::AtomicWaker;
@@ -120,6 +120,10 @@ impl BrokerRuntime for OutboundCalls {
 
     fn register(&self) -> BoxFuture<()> {
         self.registrations.ask(&self.runtime)
+    }
+
+    fn is_unregistered(&self) -> bool {
+        self.registrations.has_failed.load(Ordering::Relaxed)
     }
 
     fn route(&self, topic: &str) -> BoxFuture<Option<RouteData>> {

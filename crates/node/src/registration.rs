@@ -52,6 +52,8 @@ pub(crate) struct RegistrationRequests {
     changed: Notify,
     /// Notified while the broker pauses after a possible loss.
     pub paused: Notify,
+    /// See [`BrokerRuntime::is_unregistered`](skua_broker::BrokerRuntime::is_unregistered).
+    pub has_failed: AtomicBool,
     /// The number of requests that are finished: every name server has answered or failed.
     done: watch::Sender<u64>,
 }
@@ -427,6 +429,7 @@ async fn tell(
         let well = told.is_ok();
         may_hurry |= well;
         server.registered.store(well, Ordering::Relaxed);
+        parts.registrations.has_failed.store(reached.counts().0 == 0, Ordering::Relaxed);
         reached.has_registered.fetch_or(well, Ordering::Relaxed);
         if was_well.replace(well) != Some(well) {
             match told {

@@ -315,6 +315,7 @@ impl TransactionContext<'_> {
         let loaded_at = Millis(self.state.loaded_at.load(Ordering::Acquire));
         let rules = TransactionCheckOptions {
             answers_since: since.time().max(loaded_at).min(now),
+            counts_checks: !self.runtime.is_unregistered(),
             timeout_ms: settings.broker.transaction_time_out,
             check_max: settings.broker.transaction_check_max,
             reserved_ms: i64::from(

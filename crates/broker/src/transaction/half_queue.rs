@@ -64,6 +64,8 @@ struct ImmuneHalfMessage {
 pub(crate) struct TransactionCheckOptions {
     /// The broker may have refused or missed answers before this time.
     pub answers_since: Millis,
+    /// False while producers cannot find this broker. Their silence then says nothing.
+    pub counts_checks: bool,
     /// `transactionTimeOut`
     pub timeout_ms: i64,
     /// `transactionCheckMax`
@@ -351,7 +353,9 @@ impl HalfQueue {
         let age = now.since(half.born);
         // Each question stores the message again. If the last answer may be lost, ask once more.
         let may_give_up = half.stored >= rules.answers_since;
-        if may_give_up && half.checks.is_some_and(|checks| checks >= rules.check_max) {
+        // Otherwise each start would use a check up, before any producer has connected.
+        let counts = may_give_up && rules.counts_checks;
+        if counts && half.checks.is_some_and(|checks| checks >= rules.check_max) {
             return CheckAction::Discard(GiveUpReason::TooManyChecks);
         }
         if may_give_up && age > rules.reserved_ms {
@@ -374,7 +378,9 @@ impl HalfQueue {
             None if age >= 0 && age.max(now.since(half.stored)) <= rules.timeout_ms => {
                 CheckAction::Wait
             }
-            _ => CheckAction::CheckBack { checks: half.checks.unwrap_or(0).saturating_add(1) },
+            _ => CheckAction::CheckBack {
+                checks: half.checks.map_or(1, |checks| checks.saturating_add(counts.into())),
+            },
         }
     }
 

@@ -29,6 +29,7 @@ const OP_SIZE_MAX: usize = 12;
 const OP_INTERVAL_MS: i64 = 300;
 const CHECK_OPTIONS: TransactionCheckOptions = TransactionCheckOptions {
     answers_since: Millis(i64::MIN),
+    counts_checks: true,
     timeout_ms: 1000,
     check_max: 6,
     reserved_ms: 1_000_000,

@@ -146,3 +146,34 @@ fn the_first_retry_of_a_group_is_unconsumed_data() {
         sim.until("the expiry", || broker.min_offset(TOPIC) > Some(0));
     });
 }
+
+#[test]
+fn a_master_that_is_cut_off_gives_no_transaction_up() {
+    scenario(|sim| {
+        let broker = sim.broker(&format!("{KEYS} transactionCheckMax=15"));
+        broker.create_topic(TOPIC, 1);
+        let transactor = sim.transactor();
+        transactor.prepare(&broker, TOPIC, "half");
+        sim.cut(&broker, &sim.first_name_server());
+        sim.sleep(60_000);
+        sim.heal_network();
+        transactor.commit_all();
+        sim.until("the message", || broker.bodies(TOPIC) == ["half"]);
+    });
+}
+
+#[test]
+fn a_master_that_crashes_again_and_again_gives_no_transaction_up() {
+    scenario(|sim| {
+        let broker = sim.broker("transactionTimeOut=1000 transactionCheckMax=3");
+        broker.create_topic(TOPIC, 1);
+        let transactor = sim.transactor();
+        transactor.prepare(&broker, TOPIC, "half");
+        for _ in 0..8 {
+            sim.sleep(2000);
+            broker.crash();
+        }
+        transactor.commit_all();
+        sim.until("the message", || broker.bodies(TOPIC) == ["half"]);
+    });
+}
