@@ -353,6 +353,16 @@ impl TopicTable {
 
     /// Sets configurations. Their attributes are changes with signs. If one is wrong, none is set.
     pub(crate) fn update(&self, configs: Vec<TopicConfig>, now: Millis) -> Result<(), UpdateError> {
+        self.update_some(configs, false, now)
+    }
+
+    /// Like [`update`](Self::update). With `only_existing`, it creates no topic.
+    pub(crate) fn update_some(
+        &self,
+        configs: Vec<TopicConfig>,
+        only_existing: bool,
+        now: Millis,
+    ) -> Result<(), UpdateError> {
         {
             let mut changes = lock(&self.changes);
             let mut altered = Vec::with_capacity(configs.len());
@@ -361,6 +371,9 @@ impl TopicTable {
                 config.read_queue_nums.check("readQueueNums")?;
                 config.write_queue_nums.check("writeQueueNums")?;
                 let current = self.get(&config.topic_name);
+                if only_existing && current.is_none() {
+                    continue;
+                }
                 let current: Option<&Attributes> =
                     current.as_ref().map(|topic| &topic.config.attributes);
                 let attributes =

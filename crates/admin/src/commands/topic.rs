@@ -206,7 +206,7 @@ fn traps(topic: &TopicConfig) -> impl Iterator<Item = &'static str> {
 async fn update_topic_list(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let topics: Vec<TopicConfig> = context.json_file("f")?;
     let body = json::to_vec(&TopicConfigList { topic_config_list: topics });
-    let (addrs, header) = (context.masters().await?, UpdateAndCreateTopicList {});
+    let (addrs, header) = (context.masters().await?, UpdateAndCreateTopicList::default());
     let sentence = |addr: &str| {
         format!("submit batch of topic config to {addr} success, please check the result later.")
     };

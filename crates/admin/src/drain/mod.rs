@@ -595,7 +595,7 @@ impl<'a> BrokerDrain<'a> {
             !topic.is_writable() && !record.read_only.contains(name) && is_plain(name)
         });
         let opened = Vec::from_iter(closed.map(|topic| with_perm(topic, topic.perm | PERM_WRITE)));
-        self.servers.put_topics(broker, &opened).await?;
+        self.servers.change_topics(broker, &opened).await?;
         for (topic, list) in record.order_lists.iter().filter(|(topic, _)| is_plain(topic)) {
             self.servers.put_value(ORDER_TOPIC_CONFIG, topic, list).await?;
         }

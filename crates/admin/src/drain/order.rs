@@ -226,7 +226,7 @@ impl TopicHandovers {
         let (before, mut waits) = (record.clone(), Vec::new());
         if !reopened.is_empty() {
             record.check(servers, broker).await?;
-            servers.put_topics(broker, &reopened).await?;
+            servers.change_topics(broker, &reopened).await?;
             waits.push(DrainBlocker::new(BlockerKind::Topic, "ordered topics are closed again"));
         }
         for (name, topics) in by_successor {
@@ -361,7 +361,7 @@ impl TopicHandovers {
                 lag.unwrap_or_else(|| DrainBlocker::new(BlockerKind::Topic, "").in_topic(topic));
             waits.push(DrainBlocker { kind: BlockerKind::Topic, text, ..wait });
         }
-        servers.put_topics(to, &free).await?;
+        servers.change_topics(to, &free).await?;
         Ok(waits)
     }
 }
@@ -372,7 +372,7 @@ impl TransferDirection<'_> {
         let Self { servers, from, to, .. } = *self;
         let readable = transfers.iter().filter(|it| it.new.is_readable());
         let hidden = Vec::from_iter(readable.map(|it| it.new_with(it.new.perm & PERM_WRITE)));
-        servers.put_topics(to, &hidden).await?;
+        servers.change_topics(to, &hidden).await?;
         let queues = |broker: &BrokerMetadata, topic: &TopicConfig, perm| QueueData {
             broker_name: broker.name.clone(),
             perm,
@@ -390,10 +390,10 @@ impl TransferDirection<'_> {
         .await?;
         let closed = transfers.iter().filter(|it| !it.new.is_writable());
         let opened = Vec::from_iter(closed.map(|it| it.new_with(PERM_WRITE)));
-        servers.put_topics(to, &opened).await?;
+        servers.change_topics(to, &opened).await?;
         let open = transfers.iter().filter(|it| it.old.perm != it.old_perm());
         let closed = Vec::from_iter(open.map(|it| with_perm(it.old, it.old_perm())));
-        servers.put_topics(from, &closed).await
+        servers.change_topics(from, &closed).await
     }
 
     async fn is_in_routes(&self, transfer: &TopicTransfer<'_>) -> Result<bool, AdminError> {

@@ -234,7 +234,7 @@ impl TargetBroker {
             .values()
             .filter(|it| it.perm != 0 || self.broker.topic(&it.topic_name).is_some());
         servers
-            .put_topics(&self.broker, &Vec::from_iter(opened.map(|it| with_perm(it, it.perm))))
+            .change_topics(&self.broker, &Vec::from_iter(opened.map(|it| with_perm(it, it.perm))))
             .await
     }
 
@@ -759,7 +759,7 @@ impl<'a> DrainPlan<'a> {
         for (topic, list) in lists {
             servers.put_value(ORDER_TOPIC_CONFIG, topic, &list).await?;
         }
-        servers.put_topics(source, &closed).await?;
+        servers.change_topics(source, &closed).await?;
         Ok(waits)
     }
 

@@ -375,9 +375,28 @@ impl<'a> DrainClient<'a> {
         broker: &BrokerMetadata,
         topics: &[TopicConfig],
     ) -> Result<(), AdminError> {
+        self.send_topics(broker, UpdateAndCreateTopicList::default(), topics).await
+    }
+
+    /// Like [`put_topics`](Self::put_topics), but Skua does not create a topic again that was just deleted.
+    pub(crate) async fn change_topics(
+        self,
+        broker: &BrokerMetadata,
+        topics: &[TopicConfig],
+    ) -> Result<(), AdminError> {
+        let header = UpdateAndCreateTopicList { only_existing: Some(true) };
+        self.send_topics(broker, header, topics).await
+    }
+
+    async fn send_topics(
+        self,
+        broker: &BrokerMetadata,
+        header: UpdateAndCreateTopicList,
+        topics: &[TopicConfig],
+    ) -> Result<(), AdminError> {
         for batch in topics.chunks(BATCH_SIZE) {
             let body = json::to_vec(&TopicConfigList { topic_config_list: batch.to_vec() });
-            if self.send_if_known(broker, &UpdateAndCreateTopicList {}, body).await?.is_none() {
+            if self.send_if_known(broker, &header, body).await?.is_none() {
                 for topic in batch {
                     self.ask(&broker.addr, &topic_request(topic)).await?;
                 }

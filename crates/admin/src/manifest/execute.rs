@@ -112,7 +112,7 @@ impl<'a> PlanExecutor<'a> {
             let rest = self
                 .batches(
                     addr,
-                    &UpdateAndCreateTopicList {},
+                    &UpdateAndCreateTopicList::default(),
                     requests.topics.chunks(BATCH_SIZE),
                     body,
                 )

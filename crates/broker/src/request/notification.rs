@@ -301,7 +301,7 @@ mod tests {
             ));
             let topics =
                 r#"{"topicConfigList":[{"topicName":"P","attributes":{"+message.type":"LITE"}}]}"#;
-            assert_eq!(test.with_body(&UpdateAndCreateTopicList {}, topics).code, 0);
+            assert_eq!(test.with_body(&UpdateAndCreateTopicList::default(), topics).code, 0);
             let group = r#"{"groupName":"G","attributes":{"+lite.bind.topic":"P"}}"#;
             assert_eq!(test.with_body(&UpdateAndCreateSubscriptionGroup {}, group).code, 0);
             let wanted = r#"{"subscriptionSet":[{"action":"PARTIAL_ADD","clientId":"c",

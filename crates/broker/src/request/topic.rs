@@ -47,12 +47,13 @@ pub(crate) fn update(call: &RequestContext<'_>, request: Command) -> HandlerResu
         topic_sys_flag: header.topic_sys_flag.unwrap_or(0),
         write_queue_nums: header.write_queue_nums.into(),
     };
-    change(call, &request, vec![config])
+    change(call, &request, vec![config], false)
 }
 
 pub(crate) fn update_list(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let list: TopicConfigList = json::from_slice(&request.body)?;
-    change(call, &request, list.topic_config_list)
+    let skua_protocol::request::UpdateAndCreateTopicList { only_existing } = request.header()?;
+    change(call, &request, list.topic_config_list, only_existing == Some(true))
 }
 
 /// Checks the sender's right to all groups that share a retry topic.
@@ -70,6 +71,7 @@ fn change(
     call: &RequestContext<'_>,
     request: &Command,
     configs: Vec<TopicConfig>,
+    only_existing: bool,
 ) -> HandlerResult {
     let RequestContext { broker, now, .. } = *call;
     let settings = broker.settings();
@@ -110,7 +112,7 @@ fn change(
     if configs.iter().all(same) {
         return Ok(Command::success());
     }
-    broker.tables.topics.update(configs, now)?;
+    broker.tables.topics.update_some(configs, only_existing, now)?;
     broker.queues().tell_store_topic_kinds();
     Ok(Command::success())
 }

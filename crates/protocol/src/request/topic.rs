@@ -24,7 +24,10 @@ headers! {
     }
 
     /// The body is [`crate::body::TopicConfigList`].
-    request UpdateAndCreateTopicList => () {}
+    request UpdateAndCreateTopicList => () {
+        /// Only in Skua: topics that the broker does not have are left out.
+        only_existing: Option<bool>,
+    }
 
     /// The body is [`crate::body::TopicList`].
     request DeleteTopicInBrokerList => () {}
