@@ -10,7 +10,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{AbortHandle, Either, abortable, select};
 use skua_broker::MachineInfo;
+use skua_broker::ScheduledTaskKind;
 use skua_config::Settings;
+use skua_protocol::blocking::as_deadline_thread;
 use skua_protocol::memory::MemoryBudget;
 use skua_protocol::request::Request;
 use skua_protocol::service::{BoxFuture, Service};
@@ -298,8 +300,12 @@ impl Runtime {
     ) -> io::Result<Thread> {
         let (done, ended) = oneshot::channel();
         let mut done = Some(done);
+        let has_deadlines = ["raft", WorkerKind::Timer.name()].contains(&name)
+            || ScheduledTaskKind::ALL
+                .iter()
+                .any(|it| it.thread_name() == name && it.has_deadlines());
         let step: WorkerStep = Box::new(move |context| {
-            step(context).or_else(|| {
+            as_deadline_thread(has_deadlines.then_some(name), || step(context)).or_else(|| {
                 let _ = done.take()?.send(());
                 None
             })

@@ -1,7 +1,7 @@
 //! Threads with deadlines, and the few places where they may wait for the disk.
 //!
 //! The workers and the threads that deliver messages must not wait for a sync, nor for a lock whose
-//! owner does. Tests and the simulation mark these threads, and the simulated disk checks the mark.
+//! owner does. These threads have a mark, and the simulated disk checks it. Workers have it only in tests.
 
 use std::cell::Cell;
 use std::sync::OnceLock;
@@ -31,7 +31,7 @@ pub fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
         return as_deadline_thread(None, work);
     };
     let (mut work, mut result) = (Some(work), None);
-    hand_over_tasks(&mut || result = work.take().map(|work| work()));
+    hand_over_tasks(&mut || result = work.take().map(|work| as_deadline_thread(None, work)));
     result.expect("the runtime calls the work once")
 }
 
@@ -41,6 +41,11 @@ pub fn as_deadline_thread<T>(name: Option<&'static str>, work: impl FnOnce() -> 
     let before = DEADLINE_THREAD.replace(name);
     let _restore = OnDrop(|| DEADLINE_THREAD.set(before));
     work()
+}
+
+/// True on a thread that has the mark of [`as_deadline_thread`].
+pub fn has_deadlines() -> bool {
+    DEADLINE_THREAD.get().is_some()
 }
 
 /// Panics on a thread with deadlines. A simulated disk calls this before it makes a thread wait.

@@ -16,12 +16,11 @@ use skua_node::runtime::{
     AcceptedConnection, DialedConnection, Executor, Instant, Listener, Network, OperatingSystem,
     RpcOptions, RpcTransport, Runtime, ScopedFuture,
 };
-use skua_protocol::blocking::as_deadline_thread;
 use skua_protocol::service::BoxFuture;
 use skua_protocol::{Command, Millis, RequestCode};
 use skua_raft::RaftOptions;
 use skua_remoting::{CallError, DEAD_PEER_TIMEOUT, DialError};
-use skua_store::{StoreOptions, TimerOptions, WorkerKind, WorkerStep};
+use skua_store::{StoreOptions, TimerOptions, WorkerStep};
 use skua_tiered::{Bucket, ObjectSizes};
 
 use crate::bucket::SimBucket;
@@ -116,10 +115,6 @@ impl SimRuntimeState {
         let world = self.world();
         let (signal, waker) = WakerSignal::new();
         let planted = self.planted.filter(|_| name == ScheduledTaskKind::Deliveries.thread_name());
-        let has_deadlines = ["raft", WorkerKind::Timer.name()].contains(&name)
-            || ScheduledTaskKind::ALL
-                .iter()
-                .any(|work| work.thread_name() == name && work.has_deadlines());
         loop {
             self.wait_for_turn(name).await;
             if planted == Some(InjectedBug::TimedWorkStops)
@@ -132,8 +127,7 @@ impl SimRuntimeState {
             } else {
                 0
             });
-            let step = || step(&mut Context::from_waker(&waker));
-            let pause = as_deadline_thread(has_deadlines.then_some(name), step);
+            let pause = step(&mut Context::from_waker(&waker));
             self.thread_ahead_ms.set(0);
             match pause {
                 None => return,

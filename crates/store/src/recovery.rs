@@ -100,7 +100,12 @@ impl Recovery<'_> {
         log.show_until(files_end);
 
         let from = start(log, self.checkpoint, self.options.checks().crc)?.min(files_end);
-        let from = if self.options.read_whole_log || from == first || queues.is_empty()? {
+        // Without its bounds, a queue that has lost entries looks intact. A power cut only tears that file.
+        let may_lack_entries = queues.lacks_bounds()
+            && self.checkpoint.own.is_some()
+            && (last_run == LastShutdown::Closed || self.options.has_all_writes);
+        let reads_all = self.options.read_whole_log || may_lack_entries;
+        let from = if reads_all || from == first || queues.is_empty()? {
             self.mark_queues_incomplete(first)?;
             first
         } else {

@@ -6,6 +6,7 @@
 use std::io;
 use std::ops::Range;
 
+use skua_protocol::blocking::has_deadlines;
 use skua_protocol::sync::lock;
 
 use super::checksums::{BlockChecksum, CHECKSUM_BLOCK_LEN};
@@ -32,6 +33,10 @@ impl CommitLog {
         self.checksums.end()
     }
 
+    pub(crate) fn sync_checksums(&self) -> DiskResult<()> {
+        self.checksums.sync()
+    }
+
     /// Reads from the file at `base`. Damaged blocks are healed first. If no broker has a block any
     /// more, it is returned as it is, so that its intact records can be served.
     pub(super) fn read_file(
@@ -53,6 +58,16 @@ impl CommitLog {
             let Some((first, _)) = read.damaged.first().copied() else { break };
             if wait != BlockingMode::ForDisk {
                 return Err(DiskError::new("read", &self.path(base), io::ErrorKind::WouldBlock));
+            }
+            if has_deadlines() {
+                // Healing waits for another broker and for a sync, so the scrub does it.
+                let mut noted = lock(&self.damaged);
+                if !noted.contains_key(&first) {
+                    self.report_damage(base, first, read.damaged.len(), RepairResult::RetryLater);
+                    noted.insert(first, RepairResult::RetryLater);
+                }
+                drop(noted);
+                return Err(self.no_copy_now(first));
             }
             match self.heal_blocks(base, read)? {
                 RepairResult::Lost => break,
@@ -171,12 +186,7 @@ impl CommitLog {
         let mut noted = lock(&self.damaged);
         if noted.get(&offset).is_none_or(|before| ![otherwise, RepairResult::Lost].contains(before))
         {
-            let why = match otherwise {
-                RepairResult::Lost => "no other broker has these bytes; see `skua store verify`",
-                _ => "readers wait until another broker that has these bytes can be reached",
-            };
-            let (file, blocks) = (self.path(base), read.damaged.len());
-            skua_coverage::error!(file = %file.display(), offset, blocks, "the commit log is damaged: {why}");
+            self.report_damage(base, offset, read.damaged.len(), otherwise);
         }
         for (at, _) in read.damaged {
             if noted.len() < DAMAGED_BLOCKS_MAX && noted.get(&at) != Some(&RepairResult::Lost) {
@@ -184,6 +194,15 @@ impl CommitLog {
             }
         }
         Ok(otherwise)
+    }
+
+    fn report_damage(&self, base: u64, offset: u64, blocks: usize, result: RepairResult) {
+        let why = match result {
+            RepairResult::Lost => "no other broker has these bytes; see `skua store verify`",
+            _ => "readers wait until another broker that has these bytes can be reached",
+        };
+        let file = self.path(base);
+        skua_coverage::error!(file = %file.display(), offset, blocks, "the commit log is damaged: {why}");
     }
 
     fn write_blocks(&self, base: u64, blocks: &[(u64, Vec<u8>)], member: &str) -> DiskResult<()> {

@@ -8,16 +8,16 @@
 //! ```text
 //! | 4 CRC-32 of the block's first n bytes | 2 n | 2 checksum of this entry and the block's offset |
 //! ```
-//! A block with an invalid entry has no checksum. Entries describe only durable bytes, so they need
-//! no sync. They are removed durably before the bytes change.
+//! A block with an invalid entry has no checksum. Entries describe only durable bytes, so any of
+//! them may be lost. They are removed durably before the bytes change.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, RwLock};
+use std::sync::{Arc, Mutex, RwLock};
 
-use skua_protocol::sync::{read_lock, write_lock};
+use skua_protocol::sync::{lock, read_lock, write_lock};
 
 use crate::disk::{BlockingMode, Disk, DiskFile, DiskResult, FileAllocation};
 use crate::file_names::CHECKSUMS_FOLDER;
@@ -76,6 +76,8 @@ pub(crate) struct ChecksumFiles {
     file_size: u64,
     /// No byte from this offset on has a checksum.
     end: AtomicU64,
+    /// First offsets of the log files whose checksums are not durable, and whether their files are new.
+    unsynced: Mutex<BTreeMap<u64, bool>>,
 }
 
 /// Returns the ranges of the log files that have checksums.
@@ -99,7 +101,8 @@ impl ChecksumFiles {
         let found = summed_files(&*disk, root)?.into_iter();
         let files = found.filter(|file| file.end - file.start == file_size).map(|file| file.start);
         let (dir, files) = (root.join(CHECKSUMS_FOLDER), RwLock::new(files.collect()));
-        let checksums = Self { disk, handles, dir, files, file_size, end: AtomicU64::new(0) };
+        let (end, unsynced) = Default::default();
+        let checksums = Self { disk, handles, dir, files, file_size, end, unsynced };
         for base in checksums.files().into_iter().rev() {
             let blocks = checksums.get(base, base..base + file_size, BlockingMode::ForDisk)?;
             let mut ends = blocks.iter().filter_map(|(at, sum)| Some(at + (*sum)?.len as u64));
@@ -179,10 +182,26 @@ impl ChecksumFiles {
             return Ok(());
         };
         let entries: Vec<u8> = checksums.iter().flat_map(|(at, sum)| sum.encode(*at)).collect();
+        let is_new = !read_lock(&self.files).contains(&base);
         let file = self.writable(base)?;
         // A write that fails may still have stored some entries.
         self.end.fetch_max(last + sum.len as u64, Ordering::SeqCst);
-        file.write_at(&entries, (first - base) / CHECKSUM_BLOCK_LEN * ENTRY_LEN as u64)
+        let written =
+            file.write_at(&entries, (first - base) / CHECKSUM_BLOCK_LEN * ENTRY_LEN as u64);
+        *lock(&self.unsynced).entry(base).or_default() |= is_new;
+        written
+    }
+
+    /// Makes the written checksums durable. Otherwise a power cut would hide damage that came before it.
+    pub(crate) fn sync(&self) -> DiskResult<()> {
+        let unsynced = std::mem::take(&mut *lock(&self.unsynced));
+        for &base in unsynced.keys() {
+            match self.file(base) {
+                Err(cause) if cause.is_not_found() => {}
+                file => file?.sync()?,
+            }
+        }
+        if unsynced.values().any(|is_new| *is_new) { self.disk.sync_dir(&self.dir) } else { Ok(()) }
     }
 
     /// Removes the checksums of all blocks that have bytes of `range`. `cut` writes durable zeros.

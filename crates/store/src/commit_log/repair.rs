@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use skua_protocol::PhysicalOffset;
+use skua_protocol::blocking::block_in_place;
 use skua_protocol::record::{self, MAGIC_END_OF_FILE, MAGIC_V1, MAGIC_V2, PeekedRecord, Record};
 use skua_protocol::sync::lock;
 
@@ -286,7 +287,7 @@ impl CommitLog {
         if self.other_copies.is_none() || (size.is_none() && !self.looks_like_record(offset)) {
             return Err(cause);
         }
-        match self.refetch(offset, 1)? {
+        match block_in_place(|| self.refetch(offset, 1))? {
             RepairResult::Repaired => self.checked_record_at(offset, size, buffer),
             RepairResult::Lost => Err(cause),
             RepairResult::RetryLater => Err(self.no_copy_now(offset).into()),

@@ -235,6 +235,11 @@ impl QueueBoundsCache {
 }
 
 impl ConsumeQueues {
+    /// True if the file was missing or damaged at the start, and has not been written since.
+    pub(crate) fn lacks_bounds(&self) -> bool {
+        !matches!(*lock(&self.bounds.file), BoundsFileState::Intact { .. })
+    }
+
     /// The saved bounds of a queue that nothing has used since the start, not even recovery.
     pub(crate) fn unused_bounds(&self, topic: &str, id: QueueId) -> Option<QueueBounds> {
         if self.is_known(topic, id) {
@@ -274,7 +279,12 @@ impl ConsumeQueues {
                 part.entry(queue.topic.clone()).or_default().push(bounds);
             }
         }
-        let is_saved = part.is_empty() && *file != BoundsFileState::Unknown;
+        // A store with queues has this file, even without a row, so that a start notices its loss.
+        let is_saved = match *file {
+            BoundsFileState::Missing => changed.is_empty(),
+            BoundsFileState::Unknown => false,
+            BoundsFileState::Intact { .. } => part.is_empty(),
+        };
         if is_saved || known.append(&*self.disk, &mut file, part.into_iter().collect()) {
             return Ok(());
         }

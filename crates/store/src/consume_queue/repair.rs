@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use skua_protocol::QueueId;
+use skua_protocol::blocking::block_in_place;
 use skua_protocol::names::SCHEDULE_TOPIC;
 use skua_protocol::record::{MAGIC_END_OF_FILE, MAGIC_V1, PeekedRecord, Record, RecordError, next};
 use skua_protocol::sync::lock;
@@ -81,11 +82,13 @@ impl ConsumeQueues {
         {
             return Ok(false);
         }
-        let changed = if queue.is_batch() {
-            self.heal_batches(queue)?
-        } else {
-            self.heal_between_neighbours(queue, &wanted)?
-        };
+        let changed = block_in_place(|| {
+            if queue.is_batch() {
+                self.heal_batches(queue)
+            } else {
+                self.heal_between_neighbours(queue, &wanted)
+            }
+        })?;
         if changed {
             skua_coverage::warn!(topic = %queue.topic, queue = queue.id.0, ?wanted,
                 "entries of the consume queue were damaged and were rebuilt from the log");
@@ -141,7 +144,7 @@ impl ConsumeQueues {
         let bytes = entries.start * ENTRY_LEN as u64..entries.end * ENTRY_LEN as u64;
         let bases = (self.base(queue, bytes.start)..bytes.end).step_by(len as usize);
         for base in bases.filter(|base| state.files.contains(base)) {
-            self.file_or_new(queue, base)?.set_len(len)?;
+            block_in_place(|| self.file_or_new(queue, base)?.set_len(len))?;
         }
         Ok(())
     }

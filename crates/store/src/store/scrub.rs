@@ -132,6 +132,7 @@ impl Store {
                 break;
             }
         }
+        self.log.sync_checksums()?;
         if scrub.pause > 0 || bytes == 0 {
             scrub.pause = scrub.pause.saturating_sub(1);
             return Ok(());

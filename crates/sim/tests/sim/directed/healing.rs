@@ -210,3 +210,36 @@ fn zeros_at_the_end_of_an_earlier_file_are_no_torn_tail() {
         assert!(refusal.contains("skua store"), "{refusal}");
     });
 }
+
+#[test]
+fn checksums_outlive_a_power_cut() {
+    scenario(|sim| {
+        let [master, slave] = sim.pair("SYNC_MASTER", "");
+        let right = fill(sim, &master);
+        sim.sleep(3000);
+        master.cut_power();
+        damage_header(&master);
+        master.start();
+        sim.until("the right messages", || records(&master) == right);
+        sim.wait_same_logs([&master, &slave]);
+    });
+}
+
+#[test]
+fn a_lost_queue_is_rebuilt_although_its_saved_bounds_are_damaged_or_lost() {
+    scenario(|sim| {
+        let broker = sim.broker("");
+        let right = fill(sim, &broker);
+        broker.stop();
+        broker.remove(&format!("/store/consumequeue/{TOPIC}/0"));
+        broker.damage("/store/checksums/queues", 12, b"!");
+        broker.start();
+        assert!(records(&broker) == right);
+
+        broker.stop();
+        broker.remove(&format!("/store/consumequeue/{TOPIC}/0"));
+        broker.remove("/store/checksums");
+        broker.start();
+        assert!(records(&broker) == right);
+    });
+}
