@@ -68,7 +68,7 @@ mod users;
 
 pub use broker::acting::members::PeerReplicas;
 pub use broker::controlled::{
-    IS_LEARNER_FIELD, IS_SKUA_FIELD, KNOWN_EPOCH_FIELD, LACKS_SPACE_FIELD,
+    IS_DEGRADED_FIELD, IS_LEARNER_FIELD, IS_SKUA_FIELD, KNOWN_EPOCH_FIELD,
 };
 pub use broker::denied::deny;
 pub use broker::metadata_log::COMMIT_TIMEOUT_MS;

@@ -258,6 +258,21 @@ impl Controller {
         Ok(())
     }
 
+    /// Counts the master of `epoch` as lost. It has closed its connection, but a controller that has just
+    /// started may never have had that connection.
+    pub(crate) fn note_resignation(
+        &mut self,
+        name: &str,
+        epoch: i32,
+        now: Millis,
+    ) -> Result<(), ControllerError> {
+        let set = self.get(name)?;
+        if let Some(master) = set.master.filter(|_| set.master_epoch == epoch) {
+            self.liveness.mark_lost(name, master, now);
+        }
+        Ok(())
+    }
+
     /// Holds an election. Returns false if the present master stays.
     pub fn elect(
         &mut self,

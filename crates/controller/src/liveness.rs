@@ -124,6 +124,11 @@ impl BrokerLiveness {
         *self.entry(name, id, now) = LastHeartbeat::expected(now);
     }
 
+    pub(crate) fn mark_lost(&mut self, name: &str, id: BrokerId, now: Millis) {
+        let contact = self.entry(name, id, now);
+        (contact.at, contact.link) = (now, ConnectionState::Closed);
+    }
+
     fn entry(&mut self, name: &str, id: BrokerId, now: Millis) -> &mut LastHeartbeat {
         let ids = self.contacts.entry(name.to_owned()).or_default();
         ids.entry(id).or_insert_with(|| LastHeartbeat::expected(now))

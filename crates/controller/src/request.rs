@@ -155,6 +155,9 @@ fn elect(controller: &mut Controller, request: &Command, now: Millis) -> Handler
     } else {
         ElectionTrigger::AskedBy(asked.broker_id)
     };
+    if let Some(epoch) = asked.resigned_epoch {
+        controller.note_resignation(&asked.broker_name, epoch, now)?;
+    }
     let is_new = controller.elect(&asked.broker_name, ballot, now)?;
     let set = controller.get(&asked.broker_name)?;
     let header = ControllerElectMasterResponse {

@@ -86,8 +86,8 @@ pub enum ChangeError {
     Behind { id: u64, lag: u64 },
     #[error("the leader cannot remove itself; transfer the leadership first")]
     Leads,
-    #[error("n{} has no space on its disk", .0.wrapping_sub(1))]
-    NoSpace(u64),
+    #[error("n{} has a disk that is full, fails or stalls", .0.wrapping_sub(1))]
+    Degraded(u64),
     #[error("{0}")]
     Invalid(String),
     /// The change was proposed; then the leader's disk failed. The followers may still complete the

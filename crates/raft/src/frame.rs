@@ -76,8 +76,8 @@ pub(crate) enum FrameBody {
     /// Asks in which life the receiver heard the sender before this one.
     AskLastIncarnation,
     LastIncarnation(LastIncarnation),
-    /// The sender's disk has no space for more messages.
-    LacksSpace,
+    /// The sender's disk is full, fails or stalls.
+    Degraded,
     /// The sender has been told to stop, so it should not lead again.
     Leaves,
 }
@@ -184,7 +184,7 @@ pub(crate) fn encode(head: &FrameHeader, body: &FrameBody) -> Vec<u8> {
         }
         FrameBody::AskLastEntry
         | FrameBody::AskLastIncarnation
-        | FrameBody::LacksSpace
+        | FrameBody::Degraded
         | FrameBody::Leaves => {}
         FrameBody::LastIncarnation(answer) => {
             let LastIncarnation { asked, known, term, log_end, is_new } = *answer;
@@ -238,7 +238,7 @@ fn kind(body: &FrameBody) -> u8 {
         FrameBody::Removed { .. } => 10,
         FrameBody::AskLastIncarnation => 11,
         FrameBody::LastIncarnation(_) => 12,
-        FrameBody::LacksSpace => 13,
+        FrameBody::Degraded => 13,
         FrameBody::Leaves => 14,
     }
 }
@@ -310,7 +310,7 @@ pub(crate) fn decode(frame: &[u8]) -> Result<(FrameHeader, FrameBody), FrameErro
             log_end: (reader.u64()?, reader.u64()?),
             is_new: reader.bool()?,
         }),
-        13 => FrameBody::LacksSpace,
+        13 => FrameBody::Degraded,
         14 => FrameBody::Leaves,
         kind => return Err(FrameError::UnknownKind(kind)),
     };

@@ -1,5 +1,6 @@
 //! One member of the group.
 
+mod degraded;
 mod diverged;
 mod leader;
 mod lost_leader;
@@ -11,7 +12,6 @@ mod read_index;
 mod ready;
 mod receive;
 mod snapshot;
-mod space;
 mod suspect;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -72,6 +72,7 @@ struct MessagesAfterSync {
     /// The number of the library's `Ready`.
     ready: u64,
     messages: Vec<Message>,
+    since: Millis,
 }
 
 /// One member of the group. The documentation of the crate shows how to use it.
@@ -291,10 +292,10 @@ impl RaftNode {
                 lag: at.map(|at| end.saturating_sub(at)),
                 copies: self.outgoing.contains_key(&id),
                 is_leaving: self.is_leaving(id),
-                lacks_space: if PeerId(id) == own {
-                    self.store.lacks_space()
+                is_degraded: if PeerId(id) == own {
+                    self.is_degraded()
                 } else {
-                    self.lacks_space(id)
+                    self.is_peer_degraded(id)
                 },
             }
         });

@@ -24,8 +24,8 @@ pub struct PeerStatus {
     pub lag: Option<u64>,
     /// The leader is filling the member with a copy of the log.
     pub copies: bool,
-    /// The member's disk has no space for more messages.
-    pub lacks_space: bool,
+    /// The member's disk is full, fails or stalls.
+    pub is_degraded: bool,
     /// This other member has been told to stop.
     pub is_leaving: bool,
 }

@@ -505,6 +505,7 @@ impl Operator {
             }
             BrokerTopology::Controlled if !is_handover => {
                 let asked = ControllerElectMaster {
+                    resigned_epoch: None,
                     cluster_name: "DefaultCluster".into(),
                     broker_name: "broker-a".into(),
                     broker_id: id,

@@ -696,11 +696,14 @@ impl Store {
     /// Prepares the next log file and window, unmaps old windows, and deletes expired files.
     /// Returns when to call this again if appends do not wake the thread earlier.
     pub fn files_due(&self, now: Millis) -> Millis {
-        if self.failure().is_none()
-            && let Err(cause) = self.log.prepare(&|zeros| self.end.sync_zeros(zeros))
-        {
-            // The next append that needs the file tries again and reports the error.
-            skua_coverage::warn!(%cause, "the next file of the commit log cannot be prepared");
+        if self.failure().is_none() {
+            let prepared = self.log.prepare(&|zeros| self.end.sync_zeros(zeros));
+            let lacks_file = prepared.is_err() && !self.log.has_next_file();
+            self.retention.lacks_next_file.store(lacks_file, Ordering::Relaxed);
+            if let Err(cause) = prepared {
+                // The next append that needs the file tries again and reports the error.
+                skua_coverage::warn!(%cause, "the next file of the commit log cannot be prepared");
+            }
         }
         self.log.forget_cold_windows();
         let next = self.retention_due(now).min(self.compaction_due(now));

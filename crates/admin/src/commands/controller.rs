@@ -212,6 +212,7 @@ impl fmt::Display for ElectionResult {
 async fn elect_master(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let (cluster, broker) = (context.required("c")?, context.required("bn")?);
     let header = ControllerElectMaster {
+        resigned_epoch: None,
         cluster_name: cluster.into(),
         broker_name: broker.into(),
         broker_id: context.number("b")?.unwrap_or_default(),

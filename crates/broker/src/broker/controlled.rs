@@ -9,8 +9,8 @@ use super::Broker;
 pub const IS_SKUA_FIELD: &str = "skua";
 /// A field of the answer to request 1007 from a broker with `asyncLearner`.
 pub const IS_LEARNER_FIELD: &str = "asyncLearner";
-/// A field of the answer to request 1007 from a broker whose disk is full.
-pub const LACKS_SPACE_FIELD: &str = "lacksSpace";
+/// A field of the answer to request 1007 from a broker whose disk is full or fails.
+pub const IS_DEGRADED_FIELD: &str = "lacksSpace";
 /// A field of the answer to request 1007: the newest master epoch that the broker has heard of. It
 /// leads no earlier one.
 pub const KNOWN_EPOCH_FIELD: &str = "knownEpoch";

@@ -13,7 +13,7 @@ use skua_store::{CopyRequest, ReplicaFetchResult};
 use super::context::{HandlerOutcome, HandlerResult, RequestContext};
 use crate::broker::Broker;
 use crate::broker::controlled::{
-    IS_LEARNER_FIELD, IS_SKUA_FIELD, KNOWN_EPOCH_FIELD, LACKS_SPACE_FIELD,
+    IS_DEGRADED_FIELD, IS_LEARNER_FIELD, IS_SKUA_FIELD, KNOWN_EPOCH_FIELD,
 };
 use crate::error::RequestError;
 use crate::runtime::RoleRequest;
@@ -55,8 +55,8 @@ pub(crate) fn epochs(call: &RequestContext<'_>, _: Command) -> HandlerResult {
         max_offset: broker.store.appended().0 as i64,
     }));
     answer.fields.push(KNOWN_EPOCH_FIELD, broker.leadership().epoch.to_string());
-    if broker.store.lacks_space() {
-        answer.fields.push(LACKS_SPACE_FIELD, "true");
+    if broker.store.is_degraded() {
+        answer.fields.push(IS_DEGRADED_FIELD, "true");
     }
     if broker.settings().store.async_learner {
         answer.fields.push(IS_LEARNER_FIELD, "true");

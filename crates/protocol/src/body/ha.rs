@@ -183,8 +183,9 @@ pub struct RaftMember {
     /// The lag in bytes. Only the leader knows it.
     pub lag_bytes: Option<u64>,
     pub is_copied_to: bool,
-    /// True if the member's disk has no space for more messages.
-    pub lacks_space: bool,
+    /// True if the member's disk is full, fails or stalls.
+    #[serde(rename = "lacksSpace")]
+    pub is_degraded: bool,
     #[serde(rename = "trouble")]
     pub error: Option<String>,
 }

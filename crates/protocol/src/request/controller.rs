@@ -27,6 +27,8 @@ headers! {
         /// True if this broker must become the master.
         designate_elect: bool,
         invoke_time: Option<i64>,
+        /// Only in Skua: the sender is the master of this epoch, and has given the role up.
+        resigned_epoch: Option<i32>,
     }
 
     response ControllerElectMasterResponse {

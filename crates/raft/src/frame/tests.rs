@@ -56,7 +56,7 @@ fn bodies() -> Vec<FrameBody> {
     vec![
         FrameBody::Removed { at: 7 },
         FrameBody::AskLastIncarnation,
-        FrameBody::LacksSpace,
+        FrameBody::Degraded,
         FrameBody::Leaves,
         FrameBody::LastIncarnation(LastIncarnation {
             asked: 5,

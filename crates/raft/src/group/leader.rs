@@ -142,7 +142,7 @@ impl RaftNode {
     /// progress.
     pub fn transfer(&mut self, to: PeerId) -> Result<(), ChangeError> {
         let is_voter = self.log.lock().state.members.voters.contains(&to.0);
-        let has_less_space = self.lacks_space(to.0) && !self.store.lacks_space();
+        let is_worse = self.is_peer_degraded(to.0) && !self.is_degraded();
         let Some(leading) = &mut self.leading else { return Err(ChangeError::NotLeader) };
         if !is_voter {
             return Err(ChangeError::Unknown(to.0));
@@ -153,8 +153,8 @@ impl RaftNode {
         if to == self.options.id {
             return Ok(());
         }
-        if has_less_space {
-            return Err(ChangeError::NoSpace(to.0));
+        if is_worse {
+            return Err(ChangeError::Degraded(to.0));
         }
         self.store.pause_appends();
         let until = self.now.0 + LEADER_TRANSFER_TIMEOUT_MS;
@@ -168,7 +168,8 @@ impl RaftNode {
     }
 
     pub(super) fn tick_transfer(&mut self) -> Result<(), GroupError> {
-        let all_agreed = self.store.appended() == self.store.confirmed();
+        // A leader confirms only records that are on its own disk.
+        let all_agreed = self.store.appended() == self.store.confirmed() || self.is_sync_stalled();
         let last = self.node.raft.raft_log.last_index();
         let Some(leading) = &mut self.leading else { return Ok(()) };
         let Some(transfer) = &mut leading.transfer else { return Ok(()) };

@@ -216,7 +216,7 @@ fn new_node(options: &RaftOptions, log: &SharedLog) -> Result<RawNode<SharedLog>
         // Followers learn what is committed with the next entries or with the next tick.
         skip_bcast_commit: true,
         // The first tick sets the priority.
-        priority: super::space::PRIORITY_UNKNOWN,
+        priority: super::degraded::PRIORITY_UNKNOWN,
         ..Config::default()
     };
     RawNode::new(&config, log.clone(), &logger())

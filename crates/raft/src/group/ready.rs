@@ -96,8 +96,12 @@ impl RaftNode {
         self.take_answers(&answers);
         // An acknowledgement or vote must not overtake a sync in progress.
         if (wrote && must_sync) || !self.awaited_syncs.is_empty() {
-            let write =
-                MessagesAfterSync { number: self.next_sync, ready: number, messages: persisted };
+            let write = MessagesAfterSync {
+                number: self.next_sync,
+                ready: number,
+                messages: persisted,
+                since: self.now,
+            };
             self.effects.push_back(RaftEffect::Sync { number: self.next_sync });
             self.next_sync += 1;
             self.awaited_syncs.push_back(write);

@@ -20,7 +20,7 @@ const PEER_LIST_MISMATCH_ERROR: &str =
 #[derive(Debug, Default)]
 pub(super) struct PeerContact {
     pub at: Millis,
-    pub lacks_space_until: Millis,
+    pub degraded_until: Millis,
     /// It has been told to stop in this life.
     pub is_leaving: bool,
     /// The last tick in which it answered a heartbeat, and the number of answers in that tick.
@@ -90,7 +90,7 @@ impl RaftNode {
             FrameBody::StartAt { min, ended } => self.take_start(head.from, min, &ended)?,
             FrameBody::Removed { at } => self.take_removed(head.from, at),
             FrameBody::AskLastIncarnation => {}
-            FrameBody::LacksSpace => self.take_lacks_space(head.from),
+            FrameBody::Degraded => self.take_degraded(head.from),
             FrameBody::Leaves => {}
             FrameBody::LastIncarnation(answer) => self.take_last_incarnation(&head, answer)?,
         }

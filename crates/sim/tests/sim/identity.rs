@@ -415,6 +415,7 @@ fn controllers_do_not_elect_a_broker_of_another_installation() {
     lab.pass(30_000);
     for (controller, broker_id) in ours[3..].iter().flat_map(|one| [(one, 1), (one, 2)]) {
         let asked = ControllerElectMaster {
+            resigned_epoch: None,
             cluster_name: "DefaultCluster".into(),
             broker_name: "broker-a".into(),
             broker_id,

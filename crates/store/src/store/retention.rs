@@ -82,6 +82,8 @@ pub(crate) struct Retention {
     /// [`DiskFull`] encoded in two bytes; 0 while appends are accepted.
     full: AtomicU32,
     lacks_space: AtomicBool,
+    /// The last attempt to create the next file of the log has failed.
+    pub(super) lacks_next_file: AtomicBool,
     needed_from: OnceLock<MinNeededOffsetFn>,
     watcher: OnceLock<Box<dyn ExpiryWatcher>>,
     /// Why the oldest file was kept in the last round, although it was due.
@@ -191,6 +193,7 @@ impl Retention {
             rules: ArcSwap::from_pointee(rules),
             full: AtomicU32::new(0),
             lacks_space: AtomicBool::new(false),
+            lacks_next_file: AtomicBool::new(false),
             needed_from: OnceLock::new(),
             watcher: OnceLock::new(),
             kept_for: Mutex::default(),
@@ -337,6 +340,12 @@ impl Store {
     /// file is full. This is the result of the last check.
     pub fn lacks_space(&self) -> bool {
         self.retention.lacks_space.load(Ordering::Relaxed)
+    }
+
+    /// Returns true if another broker should be master: this one [lacks space](Self::lacks_space), or
+    /// cannot create the next file of its log for another reason.
+    pub fn is_degraded(&self) -> bool {
+        self.lacks_space() || self.retention.lacks_next_file.load(Ordering::Relaxed)
     }
 
     /// Starts to delete expired log files now, whatever the hour (Java:

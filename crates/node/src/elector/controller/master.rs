@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use futures_util::future::join_all;
 use skua_broker::{
-    IS_LEARNER_FIELD, KNOWN_EPOCH_FIELD, LACKS_SPACE_FIELD, LogCompleteness, TakeoverPhase,
+    IS_DEGRADED_FIELD, IS_LEARNER_FIELD, KNOWN_EPOCH_FIELD, LogCompleteness, TakeoverPhase,
 };
 use skua_ha::{EpochStart, Epochs, SyncStateOptions, SyncStateTracker};
 use skua_protocol::body::{EpochCache, ReplicaIdentity};
@@ -128,24 +128,24 @@ async fn has_left_epochs_before(
     })
 }
 
-/// The members of the sync-state set that keep up with this master and have space on their disks.
-pub(super) async fn members_with_space(
+/// The members of the sync-state set that keep up with this master and are not degraded.
+pub(super) async fn successors(
     shared: &ElectorState,
     epoch: i32,
 ) -> anyhow::Result<Vec<ReplicaIdentity>> {
     let NodeParts { runtime, store, .. } = &*shared.parts;
-    let end = store.appended().0;
+    let end = store.copyable().0;
     let mut others = shared.others(epoch).await?;
     // A silent replica must not delay the renewal of the lease.
     let logs = join_all(
         others.iter().map(|other| runtime.timeout(shared.period(), log_of(shared, other))),
     )
     .await;
-    let has_space =
-        |id: &i64| logs.iter().flatten().flatten().any(|log| log.id == *id && !log.lacks_space);
+    let is_healthy =
+        |id: &i64| logs.iter().flatten().flatten().any(|log| log.id == *id && !log.is_degraded);
     let ids: Vec<_> = shared
         .log
-        .with_set(|set, _| set.members_with(end).filter(has_space).collect())
+        .with_set(|set, _| set.members_with(end).filter(is_healthy).collect())
         .unwrap_or_default();
     others.retain(|other| ids.contains(&other.broker_id));
     Ok(others)
@@ -155,7 +155,7 @@ struct PeerLogPosition {
     id: i64,
     rank: (Option<i32>, u64),
     is_learner: bool,
-    lacks_space: bool,
+    is_degraded: bool,
 }
 
 async fn log_of(shared: &ElectorState, other: &ReplicaIdentity) -> anyhow::Result<PeerLogPosition> {
@@ -176,9 +176,9 @@ async fn log_of(shared: &ElectorState, other: &ReplicaIdentity) -> anyhow::Resul
     {
         rank = (None, 0);
     }
-    let [is_learner, lacks_space] =
-        [IS_LEARNER_FIELD, LACKS_SPACE_FIELD].map(|field| answer.fields.get(field).is_some());
-    Ok(PeerLogPosition { id: other.broker_id, rank, is_learner, lacks_space })
+    let [is_learner, is_degraded] =
+        [IS_LEARNER_FIELD, IS_DEGRADED_FIELD].map(|field| answer.fields.get(field).is_some());
+    Ok(PeerLogPosition { id: other.broker_id, rank, is_learner, is_degraded })
 }
 
 /// Makes the broker the master of the epoch in `view`. Returns the tasks of that epoch.

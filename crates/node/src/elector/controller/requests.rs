@@ -36,8 +36,8 @@ pub(super) enum ElectionKind {
     AskedBy(i64),
     /// This member must become master.
     Of(i64),
-    /// The epoch of a dead master ends, even if no broker can follow it.
-    EndEpoch,
+    /// This broker has given up the role of master in this epoch.
+    EndEpoch(i32),
 }
 
 impl ElectorState {
@@ -90,10 +90,14 @@ impl ElectorState {
             broker_name: self.identity.name.as_str().into(),
             broker_id: match election {
                 ElectionKind::AskedBy(id) | ElectionKind::Of(id) => id,
-                ElectionKind::EndEpoch => -1,
+                ElectionKind::EndEpoch(_) => -1,
             },
             designate_elect: matches!(election, ElectionKind::Of(_)),
             invoke_time: Some(runtime.now().0),
+            resigned_epoch: match election {
+                ElectionKind::EndEpoch(epoch) => Some(epoch),
+                _ => None,
+            },
         };
         let Err(error) = self.controllers.call(&ask, Vec::new()).await else { return Ok(true) };
         match refusal(&error) {

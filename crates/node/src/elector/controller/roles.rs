@@ -11,7 +11,7 @@ use anyhow::{Context, bail, ensure};
 use skua_broker::{IS_SKUA_FIELD, MasterAddresses, Role};
 use skua_protocol::body::ReplicaIdentity;
 use skua_protocol::request::{ExchangeBrokerHaInfo, ExchangeBrokerHaInfoResponse, TakeOver};
-use skua_protocol::{Command, ResponseCode};
+use skua_protocol::{Command, PhysicalOffset, ResponseCode};
 
 use super::controllers::{RPC_TIMEOUT_MS, has_no_effect, refusal, start_heartbeats};
 use super::requests::{ElectionKind, ReplicaSetView};
@@ -24,6 +24,8 @@ use crate::runtime::{Instant, Task};
 const ROLE_CHANGE_STEP_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a master that stops waits for the controllers, and then until its successor serves.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(5);
+/// A disk stalls if sends wait this long for it. Clients give up then.
+const FLUSH_STALL_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) struct RoleDriver {
     shared: Arc<ElectorState>,
@@ -36,6 +38,8 @@ pub(super) struct RoleDriver {
     master_tasks: Vec<Task>,
     /// True once this broker has handed its role over, because it stops.
     is_leaving: bool,
+    /// An end of the master's log, and since when it waits for the disk.
+    unflushed: Option<(PhysicalOffset, Instant)>,
 }
 
 impl RoleDriver {
@@ -48,6 +52,7 @@ impl RoleDriver {
             heartbeats: None,
             master_tasks: Vec::new(),
             is_leaving: false,
+            unflushed: None,
         }
     }
 
@@ -97,7 +102,7 @@ impl RoleDriver {
             self.resign(id).await;
         }
         if is_elected && self.heartbeats.is_none() {
-            return shared.elect(ElectionKind::EndEpoch).await.map(|_| false);
+            return shared.elect(ElectionKind::EndEpoch(view.epoch)).await.map(|_| false);
         }
         if is_elected {
             shared.log.answer(questions);
@@ -132,6 +137,7 @@ impl RoleDriver {
     async fn end_role(&mut self, id: i64) {
         self.shared.log.stop_leading();
         self.master_tasks.clear();
+        self.unflushed = None;
         self.shared.parts.role.demote(id).await;
     }
 
@@ -155,7 +161,7 @@ impl RoleDriver {
                 );
                 self.resign(id).await;
             }
-            return Ok(!needs_election && !self.hand_over_if_full(id).await?);
+            return Ok(!needs_election && !self.hand_over_if_degraded(id).await?);
         }
         if let Some(last) = shared.log.epochs().last().filter(|last| *last >= view.epoch) {
             // Each resignation raises the controller's epoch.
@@ -293,16 +299,33 @@ impl RoleDriver {
         elected
     }
 
-    /// Ends the role of a master whose disk is full, if another member has space. Returns true then.
-    async fn hand_over_if_full(&mut self, id: i64) -> anyhow::Result<bool> {
-        if !self.shared.parts.store.lacks_space() {
+    /// With `SYNC_FLUSH`, slaves get only records that are on the disk, so all sends wait for it.
+    fn is_flush_stalled(&mut self) -> bool {
+        let NodeParts { runtime, store, .. } = &*self.shared.parts;
+        self.unflushed.take_if(|(end, _)| store.copyable() >= *end);
+        let (_, since) = *self.unflushed.get_or_insert((store.appended(), runtime.instant()));
+        runtime.elapsed(since) >= FLUSH_STALL_TIMEOUT
+    }
+
+    /// Ends the role of a master whose disk is full, fails or stalls, if another member is healthy. Returns
+    /// true then.
+    async fn hand_over_if_degraded(&mut self, id: i64) -> anyhow::Result<bool> {
+        let is_stalled = self.is_flush_stalled();
+        if !is_stalled && !self.shared.parts.store.is_degraded() {
             return Ok(false);
         }
-        let others = master::members_with_space(&self.shared, self.epoch.0).await?;
+        let others = master::successors(&self.shared, self.epoch.0).await?;
         if others.is_empty() {
             return Ok(false);
         }
-        skua_coverage::warn!("this master hands its role over, because its disk is full");
+        skua_coverage::warn!(
+            "this master gives its role up, because its disk is full, fails or stalls"
+        );
+        if is_stalled {
+            // No member can get the end of this log.
+            self.resign(id).await;
+            return Ok(true);
+        }
         let elected = self.elect_successor(id, &others).await;
         if self.shared.parts.broker.is_master() {
             self.resign(id).await;

@@ -21,7 +21,7 @@ const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 const PREFERRED_LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// How often a leader checks whether another member should lead, because this one has no disk
 /// space.
-const DISK_SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// A successor must have been heard within this many milliseconds, and must lag by fewer bytes than
 /// this.
 const LAST_CONTACT_MS_MAX: u64 = 3000;
@@ -207,28 +207,28 @@ impl RaftAdmin {
     /// The member that could take the leadership over now.
     fn successor(status: &RaftNodeStatus) -> Option<PeerId> {
         let others = status.peers.iter().filter(|peer| peer.id != status.id && can_lead(peer));
-        // A member that stops or has no disk space is still better than none.
-        others.min_by_key(|peer| (peer.lacks_space, peer.is_leaving, peer.lag)).map(|peer| peer.id)
+        // A member that stops or is degraded is still better than none.
+        others.min_by_key(|peer| (peer.is_degraded, peer.is_leaving, peer.lag)).map(|peer| peer.id)
     }
 
-    /// Hands the leadership over while this member leads and has no disk space.
-    pub(crate) async fn hand_over_without_space(self: Arc<Self>) {
+    /// Hands the leadership over while this member leads and is degraded.
+    pub(crate) async fn hand_over_if_degraded(self: Arc<Self>) {
         let runtime = &self.runtime;
         loop {
-            runtime.sleep(DISK_SPACE_CHECK_INTERVAL).await;
+            runtime.sleep(DISK_CHECK_INTERVAL).await;
             if let Some(to) = self.status().successor {
                 match self.transfer(to).await {
                     Ok(()) => {
                         skua_coverage::warn!(
                             %to,
-                            "this member has no disk space, so another one leads now"
+                            "the disk of this member is full, fails or stalls, so another member leads now"
                         );
                     }
                     Err(cause) => {
                         skua_coverage::warn!(
                             %to,
                             cause,
-                            "this member has no disk space, but no other member could take the leadership"
+                            "the disk of this member is full, fails or stalls, but no other member could take the leadership"
                         );
                         runtime.sleep(LEADER_TRANSFER_TIMEOUT).await;
                     }
@@ -263,7 +263,7 @@ impl RaftAdmin {
             let better = preferred.iter().take_while(|id| **id != status.id);
             let can = |id: &&PeerId| {
                 let is_it = |peer: &PeerStatus| peer.id == **id && can_lead(peer);
-                status.peers.iter().any(|peer| is_it(peer) && !peer.lacks_space && !peer.is_leaving)
+                status.peers.iter().any(|peer| is_it(peer) && !peer.is_degraded && !peer.is_leaving)
             };
             if let Some(to) = better.copied().collect::<Vec<_>>().iter().find(can)
                 && let Err(cause) = self.transfer(*to).await
@@ -307,7 +307,7 @@ pub(crate) fn describe(status: &RaftNodeStatus) -> RaftStatus {
         stalled_millis: peer.stalled_ms,
         lag_bytes: peer.lag,
         is_copied_to: peer.copies,
-        lacks_space: peer.lacks_space,
+        is_degraded: peer.is_degraded,
         error: status
             .peer_errors
             .iter()

@@ -140,7 +140,7 @@ impl RaftElector {
     ) -> anyhow::Result<Self> {
         let handle = member.handle();
         let control = Arc::new(RaftAdmin::new(runtime.clone(), role, handle.clone()));
-        tasks.push(runtime.spawn(control.clone().hand_over_without_space()));
+        tasks.push(runtime.spawn(control.clone().hand_over_if_degraded()));
         tasks.push(runtime.spawn(control.clone().promote_learners()));
         let (runtime, thread) = (runtime.clone(), member.start()?);
         Ok(Self { runtime, net, handle, control, restart: Arc::default(), tasks, thread })

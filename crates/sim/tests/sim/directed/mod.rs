@@ -3,6 +3,7 @@
 mod after_loss;
 mod clock_jumps;
 mod controller_mode;
+mod degraded;
 mod deleted_topics;
 mod fence;
 mod healing;

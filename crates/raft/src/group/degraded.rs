@@ -1,9 +1,9 @@
-//! Keeps members that lack disk space or are about to stop from leading while others can lead.
+//! Keeps members that are degraded or about to stop from leading while others can lead.
 //!
-//! A member tells the others while it lacks space, and then has a lower priority in elections.
-//! Members that could lead themselves and whose log is as long do not vote for it. If a leader
-//! lacks space, it names a successor ([`RaftNodeStatus::successor`](crate::RaftNodeStatus::successor)), and its
-//! owner hands the leadership over. If all members lack space, the leader stays.
+//! A member is *degraded* while its disk is full, fails or stalls. It tells the others, and has a lower
+//! priority in elections. Members that could lead themselves and whose log is as long do not vote for
+//! it. A degraded leader names a successor ([`RaftNodeStatus::successor`](crate::RaftNodeStatus::successor)), and
+//! its owner hands the leadership over. If all members are degraded, the leader stays.
 
 use raft::StateRole;
 use skua_protocol::Millis;
@@ -12,10 +12,12 @@ use super::RaftNode;
 use crate::frame::FrameBody;
 use crate::options::PeerId;
 
-/// Milliseconds for which a member counts as lacking space after it has said so. This is longer
+/// Milliseconds for which a member counts as degraded after it has said so. This is longer
 /// than the time between two such messages, so that the leadership does not move back and forth at
 /// the limit.
-const DISK_FULL_TTL_MS: i64 = 10_000;
+const DEGRADED_TTL_MS: i64 = 10_000;
+/// A disk stalls if a sync takes this many milliseconds. That is half the time that clients wait.
+const SYNC_STALL_MS: i64 = 1500;
 /// A successor must have been heard within this many milliseconds, and must lag by at most this
 /// many bytes.
 const LAST_CONTACT_MS_MAX: i64 = 2000;
@@ -28,8 +30,17 @@ const PRIORITY_SHOULD_NOT_LEAD: i64 = -1;
 const PRIORITY_CAN_LEAD: i64 = 0;
 
 impl RaftNode {
+    /// True if acknowledgements have waited too long for this member's disk.
+    pub(super) fn is_sync_stalled(&self) -> bool {
+        self.awaited_syncs.front().is_some_and(|it| self.now.since(it.since) >= SYNC_STALL_MS)
+    }
+
+    pub(super) fn is_degraded(&self) -> bool {
+        self.store.is_degraded() || self.is_sync_stalled()
+    }
+
     pub(super) fn set_priority(&mut self) {
-        let priority = match (self.may_campaign(), self.store.lacks_space() || self.is_leaving) {
+        let priority = match (self.may_campaign(), self.is_degraded() || self.is_leaving) {
             // In term 0 the library cannot send a refusal, so nobody may have a lower priority.
             _ if self.node.raft.term == 0 => PRIORITY_UNKNOWN,
             (false, _) => PRIORITY_CANNOT_LEAD,
@@ -45,11 +56,11 @@ impl RaftNode {
         self.tell_limits();
     }
 
-    /// Tells all members if this one lacks space or is about to stop.
+    /// Tells all members if this one is degraded or is about to stop.
     pub(super) fn tell_limits(&mut self) {
-        let lacks_space = self.store.lacks_space() || self.pending.is_some();
+        let is_degraded = self.is_degraded() || self.pending.is_some();
         let limits = [
-            lacks_space.then_some(FrameBody::LacksSpace),
+            is_degraded.then_some(FrameBody::Degraded),
             self.is_leaving.then_some(FrameBody::Leaves),
         ];
         for body in limits.iter().flatten() {
@@ -65,24 +76,23 @@ impl RaftNode {
         self.heard.get(&id).is_some_and(|heard| heard.is_leaving)
     }
 
-    pub(super) fn take_lacks_space(&mut self, from: u64) {
-        let until = self.now.plus(DISK_FULL_TTL_MS);
+    pub(super) fn take_degraded(&mut self, from: u64) {
+        let until = self.now.plus(DEGRADED_TTL_MS);
         if let Some(heard) = self.heard.get_mut(&from) {
-            heard.lacks_space_until = until;
+            heard.degraded_until = until;
         }
     }
 
-    pub(super) fn lacks_space(&self, id: u64) -> bool {
-        let until = self.heard.get(&id).map_or(Millis(0), |heard| heard.lacks_space_until);
+    pub(super) fn is_peer_degraded(&self, id: u64) -> bool {
+        let until = self.heard.get(&id).map_or(Millis(0), |heard| heard.degraded_until);
         until > self.now
     }
 
-    /// The member that should lead instead of this one. `None` unless this member leads and lacks
-    /// space.
+    /// The member that should lead instead of this one. `None` unless this member leads and is
+    /// degraded.
     pub(super) fn successor(&self) -> Option<PeerId> {
         let takes_appends = self.leading.as_ref().is_some_and(|leading| leading.takes_appends());
-        if self.node.raft.state != StateRole::Leader || !takes_appends || !self.store.lacks_space()
-        {
+        if self.node.raft.state != StateRole::Leader || !takes_appends || !self.is_degraded() {
             return None;
         }
         let log = self.log.lock();
@@ -95,8 +105,8 @@ impl RaftNode {
             self.heard.get(&id).is_some_and(|heard| self.now.since(heard.at) < LAST_CONTACT_MS_MAX)
         };
         let others = log.state.members.voters.iter().filter(|id| **id != self.options.id.0);
-        let can_lead =
-            others.filter(|id| is_heard(**id) && !self.lacks_space(**id) && !self.is_leaving(**id));
+        let can_lead = others
+            .filter(|id| is_heard(**id) && !self.is_peer_degraded(**id) && !self.is_leaving(**id));
         let near = can_lead.filter_map(|id| Some((lag(*id)?, *id)));
         near.filter(|(lag, _)| *lag <= LAG_BYTES_MAX).min().map(|(_, id)| PeerId(id))
     }
