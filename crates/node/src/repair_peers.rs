@@ -13,12 +13,14 @@ use skua_broker::Broker;
 use skua_config::Settings;
 use skua_protocol::blocking::block_in_place;
 use skua_protocol::names::MASTER_ID;
-use skua_protocol::request::ReadLog;
+use skua_protocol::request::{ReadCompactedFile, ReadLog};
 use skua_protocol::sync::lock;
 use skua_protocol::{PhysicalOffset, ReplicaSetId, ResponseCode};
 use skua_remoting::CallError;
 use skua_store::disk::{DiskResult, FileAllocation};
-use skua_store::{CopyRequest, RepairSource, ReplicaFetchResult, Store, StoreOptions};
+use skua_store::{
+    CompactedFileRequest, CopyRequest, RepairSource, ReplicaFetchResult, Store, StoreOptions,
+};
 
 use crate::elector::raft::RaftAdmin;
 use crate::name_servers::NameServers;
@@ -242,6 +244,33 @@ impl RepairPeers {
         Ok(java::read_log(runtime, &log.ha, at..log.end.min(at + len as u64)).await?.into())
     }
 
+    async fn fetch_compacted(
+        &self,
+        member: &str,
+        CompactedFileRequest { topic, queue, log_start, part }: CompactedFileRequest<'_>,
+    ) -> anyhow::Result<Bytes> {
+        let client = self.runtime.client();
+        if self.is_foreign_peer(&client, member).await? {
+            return Ok(Bytes::new());
+        }
+        let request = ReadCompactedFile {
+            topic: topic.into(),
+            queue_id: queue.0 as i32,
+            log_start: log_start.0 as i64,
+            until: part.map(|(until, _)| until as i64),
+            position: part.map_or(0, |(_, position)| position as i64),
+        };
+        match client.request_with_body(member, &request, "", RPC_TIMEOUT_MS).await {
+            // RocketMQ's files have another format.
+            Err(CallError::Refused { code, .. })
+                if code == ResponseCode::RequestCodeNotSupported as i32 =>
+            {
+                Ok(Bytes::new())
+            }
+            answer => Ok(answer?.1),
+        }
+    }
+
     /// Waits until another broker of this replica set is the master and answers.
     pub(crate) async fn wait_for_master(&self) -> anyhow::Result<()> {
         let runtime = &self.runtime;
@@ -301,13 +330,13 @@ impl RepairPeers {
         group: Option<Arc<RaftAdmin>>,
     ) {
         let runtime = &self.runtime;
-        let has_checksums = store.has_checksums();
         let slaves = || broker.slaves().0.len();
-        while !(has_checksums || store.is_raft() || store.is_copy() || slaves() > 0) {
+        while !(store.is_replicated() || slaves() > 0) {
             runtime.sleep(SCRUB_INTERVAL).await;
         }
         let mut said = String::new();
         let (mut seen, mut changed_in) = (None, 0);
+        let _copying = runtime.spawn(copy_compacted_files(runtime.clone(), store.clone()));
         for round in 0_u64.. {
             let links = Vec::from_iter(broker.slaves().0.iter().map(|slave| slave.addr));
             let peers: Vec<_> = group
@@ -344,6 +373,24 @@ impl RepairPeers {
     }
 }
 
+/// Runs beside the scrub, because a large file would delay the checksums of new records. Never ends.
+async fn copy_compacted_files(runtime: Runtime, store: Arc<Store>) {
+    let mut has_failed = false;
+    loop {
+        if store.may_lack_compacted_files() {
+            let store = store.clone();
+            let copied = runtime.spawn_blocking(move |_| store.copy_compacted_files()).await;
+            let error = copied.ok().and_then(Result::err);
+            if let (false, Some(cause)) =
+                (std::mem::replace(&mut has_failed, error.is_some()), error)
+            {
+                skua_coverage::warn!(%cause, "compacted files are not copied from other brokers");
+            }
+        }
+        runtime.sleep(SCRUB_INTERVAL).await;
+    }
+}
+
 impl RepairSource for RepairPeers {
     fn members(&self) -> Vec<String> {
         self.refresh_members();
@@ -355,6 +402,25 @@ impl RepairSource for RepairPeers {
     }
 
     fn read(&self, member: &str, request: CopyRequest) -> ReplicaFetchResult {
+        self.read_with(member, || self.ask(member, request))
+    }
+
+    fn read_compacted(
+        &self,
+        member: &str,
+        request: CompactedFileRequest<'_>,
+    ) -> ReplicaFetchResult {
+        self.read_with(member, || self.runtime.block_on(self.fetch_compacted(member, request))?)
+    }
+}
+
+impl RepairPeers {
+    /// Calls `ask`, unless the member has just failed.
+    fn read_with(
+        &self,
+        member: &str,
+        ask: impl FnOnce() -> anyhow::Result<Bytes>,
+    ) -> ReplicaFetchResult {
         let runtime = &self.runtime;
         let failed = lock(&self.members).get(member).and_then(|member| member.failed);
         if failed.is_some_and(|at| runtime.elapsed(at) < SCRUB_INTERVAL) {
@@ -368,14 +434,14 @@ impl RepairSource for RepairPeers {
         };
         // Only one reader per round waits for a member that has failed before.
         note(failed.is_some());
-        let answer = self.ask(member, request);
+        let answer = ask();
         note(answer.is_err());
         match answer {
             Ok(bytes) if bytes.is_empty() => ReplicaFetchResult::Missing,
             Ok(bytes) => ReplicaFetchResult::Bytes(bytes),
             Err(error) => {
                 if failed.is_none() {
-                    skua_coverage::warn!(member, %error, "a broker does not send its copy of damaged bytes");
+                    skua_coverage::warn!(member, %error, "a broker does not send its copy of damaged or missing bytes");
                 }
                 ReplicaFetchResult::Unavailable
             }

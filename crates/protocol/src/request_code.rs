@@ -604,6 +604,8 @@ requests! {
     /// Skua only: bytes of the commit log, for a damaged copy. They hold all topics, so the sender
     /// needs the right with which it could give itself all other rights.
     ReadLog = 770010, "SKUA_READ_LOG", Broker, Reads, Users(&[Update]), FromBrokers;
+    /// Skua only: bytes of the compacted file of a queue, for a replica that lacks its messages.
+    ReadCompactedFile = 770011, "SKUA_READ_COMPACTED_FILE", Broker, Reads, Users(&[Update]), FromBrokers;
     /// Skua only: the messages that a slave has settled for its master. The slave stops acting.
     GetEscaped = 770020, "SKUA_GET_ESCAPED", Broker, Changes, Cluster(&[Update]), FromBrokers;
     /// Skua only: pass a reply, or a question about a transaction, to a producer of this replica.
@@ -649,9 +651,9 @@ mod tests {
     }
 
     #[test]
-    fn only_the_log_needs_a_bound_signature() {
+    fn only_the_files_of_the_store_need_a_bound_signature() {
         let mut codes = RequestCode::ALL.to_vec();
         codes.retain(|code| code.needs_bound_signature());
-        assert_eq!(codes, [RequestCode::ReadLog]);
+        assert_eq!(codes, [RequestCode::ReadLog, RequestCode::ReadCompactedFile]);
     }
 }

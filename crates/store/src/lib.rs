@@ -70,7 +70,7 @@ pub use preparation::{
     MigrationSnapshot, PREPARED_FILE, RocksDbContents, TableLayout, TableVersions, UnackedPop,
 };
 pub use recovery::RecoveryResult;
-pub use repair_source::{CopyRequest, RepairSource, ReplicaFetchResult};
+pub use repair_source::{CompactedFileRequest, CopyRequest, RepairSource, ReplicaFetchResult};
 pub use retention::RetentionPolicy;
 pub use set_aside::{REFILL_MARKER_FILE, SetAsideError, aside_name, is_of_member, move_aside};
 pub use signal::{WorkerStep, run_steps};

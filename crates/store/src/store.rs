@@ -688,6 +688,7 @@ impl Store {
             let _dispatcher = lock(&self.dispatcher);
             self.queues.empty_before(topic, end.0)?;
         }
+        self.delete_compacted_before(topic, end.0)?;
         self.checkpoint_deletions()
     }
 

@@ -132,7 +132,7 @@ fn the_brokers_account_may_do_what_brokers_do() {
             Err(AuthError::NotOfBrokers { user, .. }) => assert_eq!(user, "inner"),
             // The test cannot read the names in this body.
             Err(AuthError::Unreadable(_)) => {}
-            Err(AuthError::NotBound(_)) if code == RequestCode::ReadLog => {}
+            Err(AuthError::NotBound(_)) if code.needs_bound_signature() => {}
             Err(other) => panic!("{}: {other}", code.name()),
         }
     }

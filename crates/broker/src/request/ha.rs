@@ -4,11 +4,12 @@
 use skua_protocol::blocking::block_in_place;
 use skua_protocol::body::{EpochCache, HaClientInfo, HaConnectionInfo, HaRuntimeInfo, RaftStatus};
 use skua_protocol::request::{
-    ExchangeBrokerHaInfo, ExchangeBrokerHaInfoResponse, ReadLog, ResetMasterFlushOffset,
+    ExchangeBrokerHaInfo, ExchangeBrokerHaInfoResponse, ReadCompactedFile, ReadLog,
+    ResetMasterFlushOffset,
 };
 use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis, PhysicalOffset, ResponseCode, json};
-use skua_store::{CopyRequest, ReplicaFetchResult};
+use skua_store::{CompactedFileRequest, CopyRequest, ReplicaFetchResult};
 
 use super::context::{HandlerOutcome, HandlerResult, RequestContext};
 use crate::broker::Broker;
@@ -212,13 +213,30 @@ pub(crate) fn read_log(call: &RequestContext<'_>, request: Command) -> HandlerRe
     };
     let has_checksums = has_checksums == Some(true);
     let wanted = CopyRequest { at: PhysicalOffset(at), len, has_checksums };
-    Ok(match call.broker.store.bytes_for_copy(wanted) {
+    Ok(answer_with(call.broker.store.bytes_for_copy(wanted)))
+}
+
+/// Sends a part of a compacted file to a replica that lacks its messages.
+pub(crate) fn read_compacted_file(call: &RequestContext<'_>, request: Command) -> HandlerResult {
+    let ReadCompactedFile { topic, queue_id, log_start, until, position } = request.header()?;
+    // Negative numbers become so large that they name nothing.
+    let wanted = CompactedFileRequest {
+        topic: &topic,
+        queue: skua_protocol::QueueId(queue_id as u32),
+        log_start: PhysicalOffset(log_start as u64),
+        part: until.map(|until| (until as u64, position as u64)),
+    };
+    Ok(answer_with(call.broker.store.compacted_bytes_for_copy(wanted)))
+}
+
+fn answer_with(result: ReplicaFetchResult) -> Command {
+    match result {
         ReplicaFetchResult::Bytes(bytes) => Command::success().with_body(bytes),
         ReplicaFetchResult::Missing => Command::success(),
         ReplicaFetchResult::Unavailable => {
-            Command::error(ResponseCode::SystemBusy, format!("offset {at} cannot be read yet"))
+            Command::error(ResponseCode::SystemBusy, "these bytes cannot be read yet")
         }
-    })
+    }
 }
 
 /// The messages that a slave has settled for its master.

@@ -183,6 +183,7 @@ table! {
     GetBrokerHaStatus => ha::status, Inline, Anyone, Nothing, Counted;
     ResetMasterFlushOffset => ha::reset_flushed, Blocking, Anyone, Nothing, Counted [Files("reset master flush offset")];
     ReadLog => ha::read_log, Blocking, Anyone, Nothing, Counted;
+    ReadCompactedFile => ha::read_compacted_file, Blocking, Anyone, Nothing, Counted;
     GetEndedQueues => ha::ended_queues, Blocking, Anyone, CopiedTable, Counted;
     GetEscaped => ha::escaped, Blocking, Anyone, Nothing, Exempt;
     RaftControl => ha::raft_control, Inline, Anyone, Nothing, Counted [Members];

@@ -104,6 +104,19 @@ headers! {
         has_checksums: Option<bool>,
     }
 
+    /// Skua only: bytes of the compacted file of a queue, at most 1 MiB. The answer's body is empty if the
+    /// broker has no such file.
+    request ReadCompactedFile => () {
+        topic: ByteString,
+        queue_id: i32,
+        /// The physical offset at which the sender's log begins. A broker whose log ends before it has no file
+        /// for the sender.
+        log_start: i64,
+        /// The queue offset that names the file. Without it, the answer has the footer of the present file.
+        until: Option<i64>,
+        position: i64,
+    }
+
     /// Skua only: a broker asks another one of its name which waiting messages a slave has settled.
     request GetEscaped => GetEscapedResponse {
         /// The id of the sender. A slave with a higher id stops acting for its master.

@@ -115,6 +115,8 @@ pub(crate) struct ConsumeQueues {
     /// damaged as well.
     unrepairable: Mutex<HashSet<(u64, u64)>>,
     bounds: bounds::QueueBoundsCache,
+    /// How often a queue has gone on after a gap.
+    pub(crate) gaps: AtomicU64,
     names: names::TopicNames,
     deferral: Mutex<deferred::DeferredQueues>,
     on_load: std::sync::OnceLock<QueueLoadCallback>,
@@ -152,6 +154,7 @@ impl ConsumeQueues {
         let deleted = options.deleted_topics.iter();
         Ok(Self {
             bounds: bounds::QueueBoundsCache::read(&*disk, &options.root)?,
+            gaps: AtomicU64::new(0),
             disk,
             log,
             handles,

@@ -194,6 +194,7 @@ impl ConsumeQueues {
         let min = if from == max && from > 0 { queue.min() } else { first };
         state.clear_tail();
         queue.set_bounds(min, first);
+        self.gaps.fetch_add(1, std::sync::atomic::Ordering::SeqCst);
         Ok(first)
     }
 

@@ -197,6 +197,12 @@ impl Store {
     ) -> Result<ReadResult, WouldBlock> {
         let compacted = self.compacted(queue, wait).map_err(|_| WouldBlock)?;
         let kept_from = compacted.as_ref().map(|file| file.first.unwrap_or(file.until));
+        if let Ok(from) = u64::try_from(from)
+            && compacted.as_ref().is_none_or(|file| from >= file.until)
+            && self.awaits_compacted(queue, from, wait).map_err(|_| WouldBlock)?
+        {
+            return Ok(empty(ReadStatus::OffsetFoundNull, from, kept_from.unwrap_or(0), max));
+        }
         let min = kept_from.unwrap_or(queue.min());
         let bounds = |status, next| empty(status, next, min, max);
         let from = match u64::try_from(from) {

@@ -513,7 +513,7 @@ impl Store {
             // The newer state and the copies must be durable before the older ones are deleted.
             self.flush_now()?;
         }
-        self.compact_before(file.end)?;
+        self.compact_before(file.end, verdict.any_age || self.lacks_space())?;
         let watcher = self.retention.watcher.get();
         let report = watcher.map(|it| it.before_deletion(PhysicalOffset(file.end), timers, now));
         self.log.remove_first(base)?;

@@ -105,6 +105,11 @@ impl Store {
         self.log.checksummed_end() > 0
     }
 
+    /// Returns true if other brokers have or had a copy of this log.
+    pub fn is_replicated(&self) -> bool {
+        self.has_checksums() || self.is_raft() || self.is_copy()
+    }
+
     /// Searches the log for records of a queue after its last entry. For a caller who knows that the
     /// queue was longer. Call this before the store dispatches or appends.
     pub fn heal_end_of_queue(&self, topic: &str, queue: skua_protocol::QueueId) -> DiskResult<()> {

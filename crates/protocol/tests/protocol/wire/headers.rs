@@ -63,7 +63,7 @@ fn all_headers() -> Vec<Headers> {
         NotifyUnsubscribeLite, PeekMessage, PollingInfo, PopLiteMessage, PopMessage, PopRollback,
         PullMessage, PushReplyMessageToClient, PutKvConfig, QueryAssignment, QueryConsumeQueue,
         QueryConsumeTimeSpan, QueryConsumerOffset, QueryCorrectionOffset, QueryDataVersion,
-        QueryMessage, QuerySubscriptionByConsumer, RaftControl, ReadLog, QueryTopicConsumeByWho, QueryTopicsByConsumer,
+        QueryMessage, QuerySubscriptionByConsumer, RaftControl, ReadCompactedFile, ReadLog, QueryTopicConsumeByWho, QueryTopicsByConsumer,
         RecallMessage, RegisterBroker, RegisterTopicInNamesrv, RemoveBroker,
         RemoveColdDataFlowCtrConfig, ResetConsumerClientOffset, ResetMasterFlushOffset,
         ResumeCheckHalfMessage, SearchOffsetByTimestamp, SendBatchMessage, SendMessage,

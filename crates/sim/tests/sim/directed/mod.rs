@@ -2,6 +2,7 @@
 
 mod after_loss;
 mod clock_jumps;
+mod compaction;
 mod controller_mode;
 mod degraded;
 mod deleted_topics;

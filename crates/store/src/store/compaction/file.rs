@@ -41,6 +41,32 @@ fn number(bytes: &[u8], at: usize) -> u64 {
     u64::from_be_bytes(bytes[at..at + 8].try_into().expect("the range has eight bytes"))
 }
 
+pub(super) fn file_path(dir: &Path, until: u64) -> PathBuf {
+    dir.join(format!("{until:020}"))
+}
+
+/// The numbers at the end of a file. Its CRC is not checked.
+#[derive(Clone, Copy)]
+pub(super) struct Footer {
+    pub until: u64,
+    pub log_end: u64,
+    count: u64,
+    list_at: u64,
+    /// The position of the footer.
+    pub at: u64,
+}
+
+impl Footer {
+    pub(super) fn parse(bytes: &[u8]) -> Option<Self> {
+        if bytes.len() != FOOTER_LEN || bytes[..8] != MAGIC {
+            return None;
+        }
+        let [until, log_end, count, list_at] = [8, 16, 24, 32].map(|at| number(bytes, at));
+        let at = count.checked_mul(INDEX_ENTRY_LEN)?.checked_add(list_at)?;
+        Some(Self { until, log_end, count, list_at, at })
+    }
+}
+
 impl CompactedFile {
     /// Returns the newest complete file of a folder, and deletes the others.
     pub(crate) fn newest(disk: &dyn Disk, dir: &Path) -> DiskResult<Option<Self>> {
@@ -70,11 +96,8 @@ impl CompactedFile {
         let mut footer = [0; FOOTER_LEN];
         file.read_at(&mut footer, footer_at)?;
         let (told, crc) = footer.split_at(FOOTER_LEN - 4);
-        let (count, list_at) = (number(told, 24), number(told, 32));
-        let fits = count.checked_mul(INDEX_ENTRY_LEN).and_then(|len| len.checked_add(list_at));
-        if told[..8] != MAGIC || fits != Some(footer_at) {
-            return Ok(None);
-        }
+        let parsed = Footer::parse(&footer).filter(|it| it.at == footer_at);
+        let Some(Footer { until, log_end, count, list_at, .. }) = parsed else { return Ok(None) };
         let mut hasher = crc32fast::Hasher::new();
         let mut at = list_at;
         let mut first = None;
@@ -89,7 +112,6 @@ impl CompactedFile {
         if hasher.finalize().to_be_bytes() != *crc {
             return Ok(None);
         }
-        let (until, log_end) = (number(told, 8), number(told, 16));
         Ok(Some(Self { file, until, log_end, count, first, list_at }))
     }
 
@@ -148,6 +170,18 @@ impl CompactedFile {
         Ok(u64::from(u32::from_be_bytes(size)) == end - start)
     }
 
+    /// Returns at most `len` bytes of the file from `position` on, or without a position its footer.
+    pub(super) fn raw(&self, position: Option<u64>, len: u64) -> DiskResult<Vec<u8>> {
+        let footer_at = self.list_at + self.count * INDEX_ENTRY_LEN;
+        let (at, len) = match position {
+            Some(at) => (at.min(footer_at), footer_at.saturating_sub(at).min(len)),
+            None => (footer_at, FOOTER_LEN as u64),
+        };
+        let mut bytes = vec![0; len as usize];
+        self.file.read_at(&mut bytes, at)?;
+        Ok(bytes)
+    }
+
     /// Returns the length of all records in bytes.
     pub(crate) fn bytes(&self) -> u64 {
         self.list_at
@@ -161,7 +195,6 @@ fn sync_dirs(disk: &dyn Disk, dir: &Path) -> DiskResult<()> {
 
 /// Writes a new file.
 pub(crate) struct CompactedFileWriter {
-    dir: PathBuf,
     path: PathBuf,
     file: Arc<dyn DiskFile>,
     at: u64,
@@ -182,12 +215,11 @@ impl CompactedFileWriter {
         bytes: u64,
         count: u64,
     ) -> DiskResult<Self> {
-        let path = dir.join(format!("{until:020}"));
+        let path = file_path(dir, until);
         disk.remove(&path)?;
         let len = bytes + count * INDEX_ENTRY_LEN + FOOTER_LEN as u64;
         let file = disk.create(&path, len, FileAllocation::Sparse)?;
         Ok(Self {
-            dir: dir.to_path_buf(),
             path,
             file,
             at: 0,
@@ -244,12 +276,22 @@ impl CompactedFileWriter {
         }
         hasher.update(&footer);
         footer.extend_from_slice(&hasher.finalize().to_be_bytes());
-        // The footer promises that the records are there, so they must be durable first.
-        self.file.sync()?;
-        self.file.write_at(&footer, list_at + len)?;
-        self.file.set_len(list_at + len + FOOTER_LEN as u64)?;
-        self.file.sync()?;
-        sync_dirs(disk, &self.dir)?;
-        CompactedFile::open(disk, &self.path)
+        seal(disk, &*self.file, &self.path, (list_at + len, &footer))
     }
+}
+
+/// Ends a file with its footer at this position, makes it durable, and opens it.
+pub(super) fn seal(
+    disk: &dyn Disk,
+    file: &dyn DiskFile,
+    path: &Path,
+    (at, footer): (u64, &[u8]),
+) -> DiskResult<Option<CompactedFile>> {
+    // The footer promises that the records are there, so they must be durable first.
+    file.sync()?;
+    file.write_at(footer, at)?;
+    file.set_len(at + FOOTER_LEN as u64)?;
+    file.sync()?;
+    sync_dirs(disk, path.parent().unwrap_or(path))?;
+    CompactedFile::open(disk, path)
 }

@@ -5,15 +5,16 @@
 //! latest record of each key up to a queue offset, and these records stay when log files expire.
 //! Later messages are read from the log. Regularly, and before a log file is deleted, a new file is
 //! written from the old one and the newer messages. A message without a body removes its key (Java:
-//! `CompactionStore`). The file format is Skua's own, because Java's differs. A lost file can be
-//! rebuilt only as far as the log goes back.
+//! `CompactionStore`). The file format is Skua's own, because Java's differs. A replica whose log
+//! begins too late gets the file from another broker (`copy.rs`).
 
+mod copy;
 mod file;
 mod run;
 
 use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
 
 use skua_protocol::record::Record;
@@ -37,6 +38,12 @@ pub(crate) struct Compaction {
     /// The file of each queue, by the queue's owner number. `None` if the queue has no file yet.
     files: Mutex<HashMap<u64, Option<Arc<CompactedFile>>>>,
     next_round: Mutex<Millis>,
+    /// Locked while a file is made or copied, because each new file replaces the one before it.
+    writing: Mutex<()>,
+    /// How often a topic was added.
+    additions: AtomicU64,
+    /// The state in which no other broker had a file that this one needs.
+    checked: Mutex<Option<copy::GapState>>,
 }
 
 impl Compaction {
@@ -46,6 +53,9 @@ impl Compaction {
             any: AtomicBool::new(false),
             files: Mutex::default(),
             next_round: Mutex::new(now),
+            writing: Mutex::default(),
+            additions: AtomicU64::new(0),
+            checked: Mutex::default(),
         }
     }
 
@@ -59,7 +69,8 @@ impl Store {
     pub fn set_compacted(&self, topic: &str, is_compacted: bool) {
         let mut topics = write_lock(&self.compaction.topics);
         if is_compacted {
-            topics.insert(topic.into());
+            let is_new = topics.insert(topic.into());
+            self.compaction.additions.fetch_add(is_new.into(), Ordering::SeqCst);
         } else {
             topics.remove(topic);
         }
@@ -70,6 +81,10 @@ impl Store {
         crate::consume_queue::topic_folder(&self.options.root.join("compaction"), topic)
     }
 
+    fn compacted_dir(&self, queue: &ConsumeQueue) -> PathBuf {
+        self.compaction_dir(queue.topic()).join(queue.id().to_string())
+    }
+
     /// Deletes the compacted files of a deleted topic.
     pub(crate) fn delete_compacted(&self, topic: &str) -> DiskResult<()> {
         let dir = self.compaction_dir(topic);
@@ -78,6 +93,23 @@ impl Store {
             self.disk.remove_dir(&dir.join(&queue.name))?;
         }
         self.disk.remove_dir(&dir)
+    }
+
+    /// Deletes the compacted files of a topic that was deleted when the log ended at `end`. Later files belong
+    /// to a new topic of the same name.
+    pub(crate) fn delete_compacted_before(&self, topic: &str, end: u64) -> DiskResult<()> {
+        let dir = self.compaction_dir(topic);
+        for queue in self.disk.list(&dir)? {
+            let (dir, mut files) = (dir.join(&queue.name), lock(&self.compaction.files));
+            if let Some(file) =
+                CompactedFile::newest(&*self.disk, &dir)?.filter(|it| it.log_end <= end)
+            {
+                files.clear();
+                self.disk.remove(&file::file_path(&dir, file.until))?;
+                self.disk.sync_deletions(&dir)?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the compacted file of the queue; `None` if the queue is not compacted or has no file
@@ -99,7 +131,7 @@ impl Store {
                 return Err(DiskError::new("look into", &dir, std::io::ErrorKind::WouldBlock));
             }
             None => {
-                let dir = self.compaction_dir(queue.topic()).join(queue.id().to_string());
+                let dir = self.compacted_dir(queue);
                 let found = CompactedFile::newest(&*self.disk, &dir)?.map(Arc::new);
                 files.insert(queue.owner(), found.clone());
                 found
@@ -112,7 +144,11 @@ impl Store {
     /// Returns the first queue offset that can be read.
     pub(crate) fn first_offset(&self, queue: &ConsumeQueue) -> u64 {
         let file = self.compacted(queue, BlockingMode::ForDisk).ok().flatten();
-        file.map_or(queue.min(), |file| file.first.unwrap_or(file.until))
+        match file {
+            Some(file) => file.first.unwrap_or(file.until),
+            None if self.awaits_compacted(queue, 0, BlockingMode::ForDisk).unwrap_or(true) => 0,
+            None => queue.min(),
+        }
     }
 
     /// Reads messages from the compacted file, from queue offset `from` on.

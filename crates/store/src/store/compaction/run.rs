@@ -8,7 +8,7 @@ use skua_protocol::record::Record;
 use skua_protocol::sync::{lock, read_lock};
 use skua_protocol::{Millis, QueueId};
 
-use super::file::CompactedFileWriter;
+use super::file::{CompactedFile, CompactedFileWriter, file_path};
 use super::intact_record;
 use crate::Store;
 use crate::consume_queue::{ConsumeQueue, ConsumeQueueEntry};
@@ -42,42 +42,66 @@ impl Store {
             }
             *next = now.plus(self.options.compaction_interval_ms);
         }
-        if let Err(cause) = self.compact_all(None) {
+        if let Err(cause) = self.compact_all(None, false) {
             skua_coverage::warn!(%cause, "topics cannot be compacted");
         }
         *lock(&self.compaction.next_round)
     }
 
     /// Compacts all messages before `log_end`, because the log files up to there are about to be
-    /// deleted.
-    pub(crate) fn compact_before(&self, log_end: u64) -> DiskResult<()> {
-        self.compact_all(Some(log_end))
+    /// deleted. Fails while another broker may send older messages, unless the space `is_urgent`.
+    pub(crate) fn compact_before(&self, log_end: u64, is_urgent: bool) -> DiskResult<()> {
+        self.compact_all(Some(log_end), is_urgent)
     }
 
-    fn compact_all(&self, log_end: Option<u64>) -> DiskResult<()> {
-        let topics: Vec<Arc<str>> = {
-            let topics = read_lock(&self.compaction.topics);
-            topics.iter().cloned().collect()
-        };
-        for topic in topics {
-            let dir = self.options.root.join("consumequeue").join(&*topic);
-            for listed in self.disk.list(&dir)?.into_iter().filter(|entry| entry.is_dir) {
-                let Ok(id) = listed.name.parse().map(QueueId) else { continue };
-                let queue = self.queues.find(&topic, id)?;
-                while self.compact(&queue, log_end)? {
-                    if self.is_closing() {
-                        return Ok(());
-                    }
+    fn compact_all(&self, log_end: Option<u64>, is_urgent: bool) -> DiskResult<()> {
+        for queue in self.compacted_queues()? {
+            while self.compact(&queue, log_end, is_urgent)? {
+                if self.is_closing() {
+                    return Ok(());
                 }
             }
         }
         Ok(())
     }
 
+    pub(super) fn compacted_queues(&self) -> DiskResult<Vec<Arc<ConsumeQueue>>> {
+        let topics = Vec::from_iter(read_lock(&self.compaction.topics).iter().cloned());
+        let mut queues = Vec::new();
+        for topic in topics {
+            let dir = self.options.root.join("consumequeue").join(&*topic);
+            for listed in self.disk.list(&dir)?.into_iter().filter(|entry| entry.is_dir) {
+                let Ok(id) = listed.name.parse().map(QueueId) else { continue };
+                queues.push(self.queues.find(&topic, id)?);
+            }
+        }
+        Ok(queues)
+    }
+
     /// Compacts one queue. Returns true if there may be more to do.
-    fn compact(&self, queue: &Arc<ConsumeQueue>, log_end: Option<u64>) -> DiskResult<bool> {
+    fn compact(
+        &self,
+        queue: &Arc<ConsumeQueue>,
+        log_end: Option<u64>,
+        is_urgent: bool,
+    ) -> DiskResult<bool> {
+        let dir = self.compacted_dir(queue);
+        let later = || {
+            let cause = std::io::Error::other("another broker must first send older messages");
+            log_end.map_or(Ok(false), |_| Err(DiskError::new("write", &dir, cause)))
+        };
+        // This thread must not wait for a copy, because it also prepares the files of the log.
+        let Ok(_writing) = self.compaction.writing.try_lock() else { return later() };
         let old = self.compacted(queue, BlockingMode::ForDisk)?;
-        let from = old.as_ref().map_or(0, |file| file.until).max(queue.min());
+        let old_until = old.as_ref().map_or(0, |file| file.until);
+        let from = old_until.max(queue.min());
+        // A new file would hide that messages are missing before the new ones.
+        if !is_urgent
+            && from < queue.max()
+            && self.awaits_compacted(queue, old_until, BlockingMode::ForDisk)?
+        {
+            return later();
+        }
         // Read only durable records, which no power cut can remove.
         let durable = lock(&self.checkpoint).own.map_or(0, |marks| marks.dispatched);
         let durable = durable.min(self.flushed_offset().0);
@@ -104,7 +128,6 @@ impl Store {
         if new == 0 || (log_end.is_none() && new <= kept / 10) {
             return Ok(false);
         }
-        let dir = self.compaction_dir(queue.topic()).join(queue.id().to_string());
         let bytes = bytes + old.as_ref().map_or(0, |file| file.bytes());
         let mut writer = CompactedFileWriter::new(&*self.disk, &dir, until, bytes, kept + new)?;
         let mut buffer = Vec::new();
@@ -131,15 +154,25 @@ impl Store {
             let cause = std::io::Error::other("the file does not contain what was written");
             return Err(DiskError::new("write", &dir, cause));
         };
+        tracing::debug!(topic = queue.topic(), queue = queue.id().0, until, "compacted");
+        Ok(self.replace_compacted(queue, file)? && until == round_end)
+    }
+
+    /// Makes a new file that of its queue, and deletes the old one. Returns false if the queue is deleted.
+    pub(super) fn replace_compacted(
+        &self,
+        queue: &ConsumeQueue,
+        new: CompactedFile,
+    ) -> DiskResult<bool> {
         if queue.is_deleted() {
             return Ok(false);
         }
-        lock(&self.compaction.files).insert(queue.owner(), Some(Arc::new(file)));
-        if let Some(old) = old {
-            self.disk.remove(&dir.join(format!("{:020}", old.until)))?;
+        let until = new.until;
+        let old = lock(&self.compaction.files).insert(queue.owner(), Some(Arc::new(new)));
+        if let Some(old) = old.flatten().filter(|old| old.until != until) {
+            self.disk.remove(&file_path(&self.compacted_dir(queue), old.until))?;
         }
-        tracing::debug!(topic = queue.topic(), queue = queue.id().0, until, "compacted");
-        Ok(until == round_end)
+        Ok(true)
     }
 
     /// Passes entries and their records to `visit`, until it returns false. The record is `None` if
