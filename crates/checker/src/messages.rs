@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::faults::{FaultKind, Faults};
+use crate::faults::{Fault, FaultKind, Faults};
 use crate::guarantees::{Effect, Failure, PROGRESS_DELAY_MS_MAX, SETTLE_MS};
 use crate::{
     Anomaly, DamagedData, Delivery, Event, EventKind, Interval, MessageId, MessageKind, Position,
@@ -284,7 +284,14 @@ impl<'a> Messages<'a> {
     fn duplicate_write(&self, id: MessageId, message: &Message<'_>) -> Option<Violation> {
         let Message { positions, writes, kind, first_sent, .. } = message;
         let copies = positions.len().max(message.final_copies);
-        if copies <= (*writes).max(1) {
+        // A proxy repeats a send if a fault takes its answer, as a client does.
+        let sending = Interval(*first_sent, message.acknowledged.map_or(self.end, |it| it.1));
+        let may_take_answer = |fault: &&Fault<'_>| {
+            !self.faults.config.proxies.is_empty()
+                && (fault.time.0 >= sending.0 || !matches!(fault.kind, FaultKind::Down(_)))
+        };
+        let writes = writes + self.faults.during(sending).filter(may_take_answer).count();
+        if copies <= writes.max(1) {
             return None;
         }
         let mut times = Vec::from_iter(positions.values().map(|seen| seen.0));

@@ -8,10 +8,11 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use skua_checker::{DamagedData, EventKind};
 use skua_protocol::names::SCHEDULE_TOPIC;
 use skua_store::disk::{CrashKind, SimDisk};
-use skua_store::{Disk, LAST_RUN_FILE};
+use skua_store::{CopyRequest, Disk, LAST_RUN_FILE, RepairSource, ReplicaFetchResult};
 
 use crate::cluster::Cluster;
 use crate::machine::Machine;
@@ -28,7 +29,7 @@ const CHECKSUM_DELAY_MS: i64 = 3000;
 
 /// One change of a file.
 pub(crate) struct FileDamage {
-    path: PathBuf,
+    pub path: PathBuf,
     offset: usize,
     right: Vec<u8>,
     /// `None` if the file is cut.
@@ -203,6 +204,39 @@ impl DamageInjector {
             self.blocks.replace(blocks);
         }
         is_safe
+    }
+}
+
+/// Copies of the commit logs of some machines.
+#[derive(Debug)]
+pub(crate) struct LogFolders(BTreeMap<String, BTreeMap<u64, Bytes>>);
+
+impl LogFolders {
+    pub(crate) fn of(machines: &[Rc<Machine>]) -> Self {
+        let files = |disk: &SimDisk| {
+            let listed = disk.list(COMMIT_LOG.as_ref()).unwrap_or_default();
+            BTreeMap::from_iter(listed.into_iter().filter_map(|file| {
+                let content = disk.read_whole(&Path::new(COMMIT_LOG).join(&file.name)).ok()??;
+                Some((file.name.parse().ok()?, content.into()))
+            }))
+        };
+        Self(machines.iter().map(|it| (it.name.clone(), files(&it.host.disk))).collect())
+    }
+}
+
+impl RepairSource for LogFolders {
+    fn members(&self) -> Vec<String> {
+        self.0.keys().cloned().collect()
+    }
+
+    fn read(&self, member: &str, CopyRequest { at, len, .. }: CopyRequest) -> ReplicaFetchResult {
+        let file = self.0[member].range(..=at.0).next_back();
+        match file.map(|(base, file)| ((at.0 - base) as usize, file)) {
+            Some((at, file)) if at < file.len() => {
+                ReplicaFetchResult::Bytes(file.slice(at..file.len().min(at + len)))
+            }
+            _ => ReplicaFetchResult::Missing,
+        }
     }
 }
 

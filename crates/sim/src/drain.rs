@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use skua_admin::drain::{BrokerDrain, DrainOptions, DrainRuntime, DrainStatus, IgnoredBacklog};
 use skua_admin::failure::AdminError;
-use skua_checker::{Anomaly, EventKind, MessageKind};
+use skua_checker::{Anomaly, Event, EventKind, MessageKind};
 use skua_protocol::body::{KvTable, PERM_WRITE, RouteData, SummaryPage, TopicSummary};
 use skua_protocol::names::{CHECK_MAX_TIME_TOPIC, SCHEDULE_TOPIC, TIMER_TOPIC};
 use skua_protocol::request::GetRouteInfoByTopic;
@@ -60,6 +60,8 @@ struct SimDrainRuntime {
     client: Rc<Client>,
     name_servers: Vec<String>,
     loses_answers: Rc<Cell<bool>>,
+    /// The groups that pull, and commit their offsets.
+    pulling_groups: Vec<String>,
 }
 
 impl DrainRuntime for SimDrainRuntime {
@@ -132,7 +134,17 @@ fn hide(topic: &str, request: &Command, answer: &mut Command) {
 /// Runs the command once. Returns `None` if it has failed.
 async fn command(tool: &SimDrainRuntime, options: &DrainOptions) -> Option<DrainStatus> {
     let history = &tool.client.history;
-    let mut drain = BrokerDrain::new(tool, options);
+    // One second is too short for most clients, so that waiting alone hides no mistake. But only its
+    // heartbeats show a group that has no offset.
+    let has_committed = |name: &String| {
+        let commits =
+            |it: &Event| matches!(&it.what, EventKind::Commits { group, .. } if group == name);
+        history.events().iter().any(commits)
+    };
+    let client_refresh_ms =
+        if tool.pulling_groups.iter().all(has_committed) { 1000 } else { 35_000 };
+    let options = DrainOptions { client_refresh_ms, ..options.clone() };
+    let mut drain = BrokerDrain::new(tool, &options);
     let mut last = String::new();
     let report = |status: &DrainStatus| {
         let waits = Vec::from_iter(status.waits.iter().map(|wait| &*wait.text)).join("; ");
@@ -153,19 +165,23 @@ async fn command(tool: &SimDrainRuntime, options: &DrainOptions) -> Option<Drain
 fn prepare(cluster: &Cluster, loses_answers: Rc<Cell<bool>>) -> (SimDrainRuntime, DrainOptions) {
     let (world, plan) = (cluster.world(), &cluster.plan);
     let name_servers = cluster.servers.name_servers.iter().map(|it| it.addr().to_string());
+    let pulling =
+        plan.groups.iter().filter(|it| matches!(it.mode, ConsumeMode::Push | ConsumeMode::Pull));
     let tool = SimDrainRuntime {
         client: Client::new(&cluster.route),
         name_servers: name_servers.collect(),
         loses_answers,
+        pulling_groups: Vec::from_iter(pulling.map(|it| it.name.clone())),
     };
+    // A producer that got no acknowledgement never decides its transaction.
+    let topics = [witness::PROBE_TOPIC, producer::BULK_TOPIC, CHECK_MAX_TIME_TOPIC];
+    let topics = topics.into_iter().map(|it| IgnoredBacklog::Topic(it.to_owned()));
+    let never_commit = plan.groups.iter().filter(|it| it.mode == ConsumeMode::OwnOffsets);
     let options = DrainOptions {
         broker: "broker-a".to_owned(),
-        // The time is too short for most clients, so that waiting alone hides no mistake.
-        client_refresh_ms: 1000,
-        // A producer that got no acknowledgement never decides its transaction.
-        leave: [witness::PROBE_TOPIC, producer::BULK_TOPIC, CHECK_MAX_TIME_TOPIC]
-            .map(|it| IgnoredBacklog::Topic(it.to_owned()))
-            .into(),
+        leave: topics
+            .chain(never_commit.map(|it| IgnoredBacklog::Group(it.name.clone())))
+            .collect(),
         ordered: Vec::from_iter(world.one_in(3).then(|| plan.topics[0].0.clone())),
         ..DrainOptions::default()
     };

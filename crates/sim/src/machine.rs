@@ -135,6 +135,8 @@ pub struct Machine {
     pub(crate) release: Cell<Release>,
     /// Why the last start was refused.
     pub refusal: RefCell<Option<String>>,
+    /// The last start has failed, because no other broker has sent its copy of damaged bytes.
+    pub(crate) waits_for_copy: Cell<bool>,
 }
 
 impl Machine {
@@ -175,6 +177,7 @@ impl Machine {
             next_restart: Cell::default(),
             release: Cell::new(Release::Current),
             refusal: RefCell::default(),
+            waits_for_copy: Cell::new(false),
         })
     }
 
@@ -385,6 +388,7 @@ impl Machine {
             ExitReason::CannotStart(why) if !has_bad_disk && !self.damage.borrow().is_empty() => {
                 self.end(CrashKind::Process, ShutdownKind::Killed);
                 self.note(EventKind::Note(format!("{} refuses to start: {why}", self.name)));
+                self.waits_for_copy.set(why.contains("see `skua store verify --help`"));
                 // A refused start must have harmed nothing.
                 self.undo_damage(&self.host.disk);
                 self.restart_after(1000);
@@ -551,6 +555,14 @@ impl Machine {
         Store::open(options, runtime.disk().clone(), runtime.now()).expect("an intact store")
     }
 
+    /// Does what `skua store verify --repair-from` does with the log folders of other machines.
+    pub(crate) fn repair_from(&self, others: &[Rc<Self>]) -> anyhow::Result<()> {
+        let (runtime, settings) = self.tool();
+        let mut options = runtime.store_options(&settings)?;
+        options.other_copies = Some(Arc::new(crate::damage::LogFolders::of(others)));
+        Ok(skua_store::heal_log(&options, runtime.disk().clone()).map(drop)?)
+    }
+
     /// Does what `skua store repair --bridge` does.
     pub(crate) fn repair_store(&self) -> anyhow::Result<()> {
         let (runtime, settings) = self.tool();
@@ -658,6 +670,13 @@ impl Machine {
         let was_damaged = files.iter().any(|file| file.remains(disk));
         files.iter().rev().for_each(|file| file.undo(disk));
         was_damaged
+    }
+
+    pub(crate) fn has_damaged(&self, path: &str) -> bool {
+        self.damage
+            .borrow()
+            .iter()
+            .any(|it| it.path.as_os_str() == path && it.remains(&self.host.disk))
     }
 
     pub(crate) fn record_damage(&self, damage: FileDamage) {

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use skua_broker::Role;
-use skua_checker::{Anomaly, EventKind, Operation};
+use skua_checker::{Anomaly, Event, EventKind, Operation};
 use skua_protocol::Command;
 use skua_protocol::names::MASTER_ID;
 use skua_protocol::request::{ControllerElectMaster, HandOver, RaftControl};
@@ -127,6 +127,7 @@ impl Operator {
                     )));
                     let _ = machine.host.disk.write_whole(REFILL_MARKER.as_ref(), b"");
                 }
+                self.correct_broker_id(machine);
                 self.correct_members(machine);
                 if let Some(why) = machine.refusal.take() {
                     // With wrong clocks, the earlier of two promotions can have the later epoch.
@@ -145,6 +146,7 @@ impl Operator {
                     machine.start();
                 }
             }
+            self.repair_waiting_brokers();
             let log_of_slave = |one: &Rc<Machine>| {
                 let running = one.running().filter(|_| is_slave(one))?;
                 matches!(running.broker.role(), Role::Slave(_)).then(|| running.store.appended())
@@ -166,6 +168,42 @@ impl Operator {
                 first.keep_down(second.keep_down(steps)).await;
                 self.is_busy.set(false);
             }
+        }
+    }
+
+    /// Takes `brokerIdentity` from a backup, when the broker's log names that file.
+    fn correct_broker_id(&self, machine: &Rc<Machine>) {
+        let complains = |event: &Event| {
+            matches!(&event.what, EventKind::Logged { machine: name, text }
+                if *name == machine.name && text.contains("does not know broker id"))
+        };
+        if machine.has_damaged("/store/brokerIdentity")
+            && self.cluster.history().events().iter().any(complains)
+        {
+            machine.crash(CrashKind::Process);
+            machine.undo_damage(&machine.host.disk);
+            machine.start();
+        }
+    }
+
+    /// Repairs a broker from the files of the others, if their starts wait for each other.
+    fn repair_waiting_brokers(&self) {
+        let mut waiting = self.cluster.replicas();
+        waiting
+            .iter()
+            .filter(|it| it.running().is_some())
+            .for_each(|it| it.waits_for_copy.set(false));
+        waiting.retain(|it| it.waits_for_copy.get());
+        let [first, others @ ..] = &waiting[..] else { return };
+        if !others.is_empty() {
+            first.waits_for_copy.set(false);
+            first.crash(CrashKind::Process);
+            let result = first.repair_from(others);
+            self.note(EventKind::Note(format!(
+                "{} is repaired from files: {result:?}",
+                first.name
+            )));
+            first.start();
         }
     }
 
@@ -193,6 +231,9 @@ impl Operator {
     pub(crate) fn change_key(&self, machine: &Machine) {
         let world = self.world();
         let (key, least, most) = world.pick(&LIMITS);
+        if key == "transactionCheckMax" && self.cluster.plan.brokers == BrokerTopology::Proxied {
+            return;
+        }
         // The guarantees of `ASYNC_FLUSH` also hold for a mix of both modes.
         let (key, value) = if self.cluster.plan.flush == FlushMode::Async && world.one_in(2) {
             ("flushDiskType", world.pick(&["SYNC_FLUSH", "ASYNC_FLUSH"]).to_owned())

@@ -343,7 +343,8 @@ pub(crate) const LIMITS: [(&str, i64, i64); 16] = [
     ("slaveTimeout", 300, 3000),
     ("syncFlushTimeout", 300, 5000),
     ("transactionCheckInterval", 3000, 30_000),
-    ("transactionCheckMax", 4, 15),
+    // Producers need up to a minute to find a new master, and the checks must last that long.
+    ("transactionCheckMax", 20, 30),
     ("transactionOpBatchInterval", 100, 3000),
 ];
 
@@ -639,12 +640,10 @@ impl SimulationPlan {
             // A new machine has the current release.
             self.faults.retain(|fault| *fault != Upgrade);
         }
-        if self.has(Feature::ObjectStore) && self.faults.contains(&DrainUndone) {
-            // These groups have a first offset, so a drain would wait for their commits.
-            self.groups.iter_mut().filter(|it| it.mode == OwnOffsets).for_each(|it| it.mode = Pull);
-        }
         if self.brokers == BrokerTopology::Proxied {
             self.remove(Feature::ShortLivedTopic);
+            // A broker cannot tell that it is cut off from the proxy alone, so its checks must outlast that.
+            self.conf += "transactionCheckMax=200\n";
             for group in &mut self.groups {
                 group.mode = if group.mode == OrderedPop { OrderedPop } else { Pop };
             }

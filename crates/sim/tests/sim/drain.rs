@@ -36,7 +36,7 @@ pub(crate) fn search(seeds: u64) {
         }
         let lines = Vec::from_iter(text.lines().filter(|line| line.contains("drain")));
         assert!(
-            crate::known_faults::unexplained(&plan, &outcome).is_none(),
+            outcome.violations.is_empty(),
             "seed {seed}, {:?}, {:?}\n{}\n{:?}",
             plan.brokers,
             plan.faults,

@@ -3,7 +3,6 @@
 mod directed;
 mod drain;
 mod identity;
-mod known_faults;
 mod marks;
 mod planted;
 mod regressions;

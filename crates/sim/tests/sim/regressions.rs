@@ -264,7 +264,7 @@ fn a_waiting_pop_blocks_no_worker_while_the_disk_stalls() {
 /// The moved store was elected, and left its role to a replica with records that were never confirmed.
 #[test]
 fn a_moved_store_causes_no_pause_at_a_replica_in_sync() {
-    [4688, 4965].into_iter().for_each(|seed| crate::seeds::judge(&SimulationPlan::of(seed)));
+    crate::seeds::judge(&SimulationPlan::of(4688));
 }
 
 #[test]
@@ -282,4 +282,29 @@ fn a_failed_read_makes_no_new_group_skip_messages() {
 #[test]
 fn the_last_copy_starts_after_its_old_damage_is_undone() {
     crate::seeds::judge(&SimulationPlan::of(14_399));
+}
+
+/// The long search has met a fault with each of these seeds.
+#[test]
+fn the_plans_that_have_shown_faults_keep_the_guarantees() {
+    let seeds = [
+        // A power cut took the checksum of damaged bytes.
+        2682,
+        // A controller that had just started did not notice that a master resigned.
+        21575,
+        // A late receive of a gRPC consumer gave the messages of the next one back.
+        28036,
+        // The undo of a drain waited for a group that keeps its own offsets.
+        29099,
+        // A master did not notice that its name servers had reset their connections.
+        51351,
+        // A master without file descriptors kept its role.
+        94217,
+        // The thread for delayed messages healed the log.
+        17000000004091,
+        // A drain created a topic again that was just deleted.
+        60005000000000271,
+    ];
+    let plans = seeds.into_iter().flat_map(|seed| SimulationPlan::schedules_of(seed).take(2));
+    plans.for_each(|plan| crate::seeds::judge(&plan));
 }

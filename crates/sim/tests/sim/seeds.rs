@@ -18,7 +18,6 @@ use skua_sim::plan::SimulationPlan;
 use skua_sim::run::run;
 use skua_sim::shrink::shrink;
 
-use crate::known_faults;
 use crate::marks::MarkReport;
 
 const SEEDS: u64 = 300;
@@ -63,7 +62,7 @@ fn report_if_slow(seed: u64) -> Sender<()> {
     sender
 }
 
-/// Panics if a guarantee is broken, unless a known fault explains that.
+/// Panics if a guarantee is broken.
 pub(crate) fn judge(plan: &SimulationPlan) {
     let (mut plan, mut outcome) = (plan.clone(), run(plan));
     if skua_seeds::number("SHRINK").is_some() {
@@ -74,10 +73,7 @@ pub(crate) fn judge(plan: &SimulationPlan) {
         outcome.violations.iter().for_each(|violation| println!("violation: {violation}"));
     }
     let SimulationPlan { seed, brokers, flush, faults, .. } = &plan;
-    for name in known_faults::names(&plan, &outcome) {
-        println!("seed {seed} shows a known fault: {name}");
-    }
-    if let Some(violation) = known_faults::unexplained(&plan, &outcome) {
+    if let Some(violation) = outcome.violations.first() {
         panic!("seed {seed}: {violation} ({brokers:?}, {flush:?}, {faults:?})");
     }
 }
