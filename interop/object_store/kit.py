@@ -36,6 +36,11 @@ class Site:
         self.gateway = Gateway()
         Process(self.folder / "namesrv", "namesrv", SKUA, "namesrv", port=NAMESRV).start()
 
+    def use_tls(self):
+        """Later brokers and tools reach the store by HTTPS, as they reach a cloud."""
+        self.store.url = self.store.url.replace("http://", "https://")
+        self.store.credentials = {**dict(self.store.credentials), "SSL_CERT_FILE": str(self.gateway.use_tls(self.folder))}
+
     def broker(self, number=0, **keys):
         """A broker that has not started yet."""
         return Broker(self, number, {**SMALL, **EXPIRE_AT_ONCE, **keys})

@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
 """Measures a broker whose object store is as far away as a cloud, and has the objects of ten years. The server is
-MinIO, and a gateway adds the delays and the old names. Prints a table, and exits with 1 if a figure misses its limit.
+MinIO, and a gateway adds HTTPS, the delays and the old names. Prints a table, and exits with 1 if a figure misses its limit.
 
 COPY_SECONDS   the time of the load (default: 180)
 """
 
+import itertools
 import json
 import os
 import random
@@ -15,13 +16,13 @@ import uuid
 
 from kit import EXPIRE_AT_ONCE, Broker, Site, wait
 import long_history
-from harness.client import Connection, now
+from harness.client import Connection, frame, frame_of, now
 from long_history import FILE, SEGMENT
 
 LATENCY_S, CONNECTION_RATE = 0.1, 80_000_000
 COPY_RATE, COPY_SECONDS = 60_000_000, int(os.environ.get("COPY_SECONDS", 180))
 BODY_LEN, SENDS_IN_FLIGHT = 16_000, 32
-misses = []
+misses, numbers = [], itertools.count()
 
 
 def row(what, measured, limit, is_met):
@@ -35,8 +36,9 @@ def log_end(broker):
 
 def send_all(link, topic, bodies):
     fields = dict(a="P", b=topic, c="TBW102", d=1, e=0, f=0, g=now(), h=0, j=0)
-    for body in bodies:
-        link.send(310, {**fields, "i": f"UNIQ_KEY\x017F000001ABCD18B4AAC2{link.opaque:012X}\x02"}, body)
+    # One header for all and one write, because this load shares the processors with the broker.
+    head = frame(310, {**fields, "i": "UNIQ_KEY\x017F000001ABCD18B4AAC2%012X\x02"})[8:]
+    link.sock.sendall(b"".join(frame_of(head % next(numbers), body) for body in bodies))
     codes = {link.read()[0]["code"] for _ in bodies}
     assert codes == {0}, codes
 
@@ -115,6 +117,7 @@ def main():
     # A cloud needs no processor of the broker's machine. So MinIO computes neither MD5 nor SHA-256 of the content.
     site = Site(options=["--no-compat"])
     site.gateway.signs = True
+    site.use_tls()
     broker = Broker(site, 0, dict(mappedFileSizeCommitLog=FILE, **EXPIRE_AT_ONCE))
     long_history.begin(site, broker)
     site.gateway.latency, site.gateway.rate = LATENCY_S, CONNECTION_RATE

@@ -11,6 +11,8 @@ import http.client
 import http.server
 import re
 import shutil
+import ssl
+import subprocess
 import threading
 import time
 import urllib.parse
@@ -140,8 +142,21 @@ class Gateway(http.server.ThreadingHTTPServer):
     def __init__(self):
         super().__init__(("127.0.0.1", GATEWAY_PORT), GatewayHandler)
         self.intercept, self.latency, self.rate, self.signs = lambda _, forward: forward(), 0, 0, False
-        self.requests = []
+        self.requests, self.tls = [], None
         threading.Thread(target=self.serve_forever, daemon=True).start()
+
+    def use_tls(self, folder):
+        """Serves only HTTPS from now on. Returns the file with the certificate."""
+        certificate, key = folder / "gateway.crt", folder / "gateway.key"
+        words = "req -x509 -newkey rsa:2048 -nodes -subj /CN=gateway -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE"
+        subprocess.run(["openssl", *words.split(), "-out", certificate, "-keyout", key], check=True, capture_output=True)
+        self.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        self.tls.load_cert_chain(certificate, key)
+        return certificate
+
+    def finish_request(self, request, address):
+        with self.tls.wrap_socket(request, server_side=True) if self.tls else request as connection:
+            super().finish_request(connection, address)
 
     def handle_error(self, *_):
         """Clients give calls up."""
