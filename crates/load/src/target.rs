@@ -92,7 +92,7 @@ async fn create_all(
     for topics in topics.chunks(TOPICS_PER_REQUEST) {
         let list = TopicConfigList { topic_config_list: topics.iter().map(config).collect() };
         let body = json::to_vec(&list);
-        cluster.broker_with(addr, &UpdateAndCreateTopicList {}, body).await?;
+        cluster.broker_with(addr, &UpdateAndCreateTopicList::default(), body).await?;
     }
     Ok(())
 }
