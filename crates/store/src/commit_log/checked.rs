@@ -61,12 +61,10 @@ impl CommitLog {
             }
             if has_deadlines() {
                 // Healing waits for another broker and for a sync, so the scrub does it.
-                let mut noted = lock(&self.damaged);
-                if !noted.contains_key(&first) {
+                lock(&self.damaged).entry(first).or_insert_with(|| {
                     self.report_damage(base, first, read.damaged.len(), RepairResult::RetryLater);
-                    noted.insert(first, RepairResult::RetryLater);
-                }
-                drop(noted);
+                    RepairResult::RetryLater
+                });
                 return Err(self.no_copy_now(first));
             }
             match self.heal_blocks(base, read)? {
