@@ -66,7 +66,7 @@ pub struct RaftNodeStatus {
     pub stalled: bool,
     /// The member that the leadership is being handed to.
     pub transferring: Option<PeerId>,
-    /// The member that should lead, because this member leads and has no space. The owner hands the
+    /// The member that should lead, because this member leads and is degraded. The owner hands the
     /// leadership over.
     pub successor: Option<PeerId>,
     /// The member that said that this member was removed from the group. This member no longer
