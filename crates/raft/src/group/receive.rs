@@ -314,11 +314,13 @@ impl RaftNode {
         if kind == MsgHeartbeat {
             let last = self.node.raft.raft_log.last_index();
             if message.commit > last {
-                // The leader relies on entries that this member has lost.
+                // The leader relies on entries that this member has lost. The member itself has removed
+                // those up to the floor, to copy the log.
+                let is_unexplained = message.commit > floor.1;
                 message.commit = last;
                 let term = message.term;
                 self.send(message.from, &FrameBody::EntriesLost { term, last });
-                if !suspect && self.options.sync {
+                if is_unexplained && !suspect && self.options.sync {
                     // A power cut cannot remove synced entries, so the store is an old copy.
                     self.distrust_store()?;
                 }
