@@ -94,10 +94,18 @@ impl Backup {
         self.cache.reader()
     }
 
-    /// Whether a master has copied later records since this backup was opened.
+    /// Whether a master has copied more records since this backup was opened. They can have earlier times,
+    /// if its clock was set back.
     pub(crate) async fn has_grown(&self) -> Result<bool> {
-        let newest = |all: &[BackupGeneration]| all.iter().map(|it| it.last_stored()).max();
-        Ok(newest(&FolderScan::run(&self.cache).await?.generations) > newest(&self.generations))
+        for found in FolderScan::run(&self.cache).await?.generations {
+            // An object without records makes a log longer, but leaves its last time as it is.
+            if self.generations.iter().all(|known| known.last_stored() != found.last_stored())
+                && !self.has_all_of(&found).await?
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     pub(crate) fn claim_file(&self, disk: &Arc<dyn Disk>, root: &Path) -> ClaimFile {
