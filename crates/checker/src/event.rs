@@ -296,6 +296,10 @@ pub enum EventKind {
     StoreLost {
         machine: String,
     },
+    /// The files of a stopped broker have been copied to another disk, on which it starts next.
+    StoreMoved {
+        machine: String,
+    },
     Damaged {
         machine: String,
         data: DamagedData,

@@ -64,6 +64,8 @@ pub(crate) struct Faults<'a> {
     pause_begins: Vec<i64>,
     /// The end times of pauses.
     pause_ends: Vec<i64>,
+    /// The times at which the store of the only member of a sync-state set was moved.
+    moves_of_only_copy: Vec<i64>,
 }
 
 impl<'a> Faults<'a> {
@@ -78,6 +80,7 @@ impl<'a> Faults<'a> {
             promotions: Vec::new(),
             pause_begins: Vec::new(),
             pause_ends: Vec::new(),
+            moves_of_only_copy: Vec::new(),
         };
         events.iter().for_each(|event| faults.read(event));
         faults.unflushed = faults.all.iter().filter_map(|it| faults.unflushed_by(it)).collect();
@@ -110,6 +113,11 @@ impl<'a> Faults<'a> {
             }
             EventKind::Damaged { machine, data } => (machine, Damaged(*data), at),
             EventKind::StoreLost { machine } => (machine, StoreLost, at),
+            EventKind::StoreMoved { machine } => {
+                let in_sync = self.sync_state_sets.last().map(|(_, set)| *set);
+                let is_alone = matches!(in_sync, Some([only]) if only == machine);
+                return self.moves_of_only_copy.extend(is_alone.then_some(at));
+            }
             EventKind::ManualFailover { machine } => (machine, ManualFailover, at),
             EventKind::Restored { machine, lacks_since } => {
                 (machine, Restored { lacks_since: *lacks_since }, at)
@@ -427,8 +435,10 @@ impl<'a> Faults<'a> {
                 || !is_raft && it.kind == FaultKind::Damaged(DamagedData::CommitLog))
                 && self.next_start(it.machine, it.time.0).is_some_and(|start| start >= time.0)
         });
+        let has_moved = self.moves_of_only_copy.iter().any(|it| (time.0..=time.1).contains(it));
         let failures = [
             self.power_failure(time, at),
+            has_moved.then_some(Failure::OnlyCopyMoved),
             is_restored.then_some(Failure::Restore),
             has_failed_over.then_some(Failure::Failover),
             has_read_damage.then_some(Failure::DamagedLastRun),

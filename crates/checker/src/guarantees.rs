@@ -64,6 +64,8 @@ pub(crate) enum Failure {
     /// The brokers of a pair serve consumers while they cannot reach each other.
     Apart,
     Restore,
+    /// The broker cannot tell its moved store from an old copy, and no other replica is known to have all records.
+    OnlyCopyMoved,
 }
 
 /// The acknowledged writes that a failure may remove.
@@ -184,6 +186,7 @@ impl Mode {
                 (PowerOfOne, "power failure of one, while another replica is in sync (3) (4)", Loss::None, Pause::WithAsyncFlush, &[Due]),
                 (PowerOfAll, "power failure of all replicas in sync", Loss::Unflushed, Pause::WithAsyncFlush, &[Due, Forgotten]),
                 (Failover, "the master is lost, and a replica in sync is elected", Loss::None, Pause::No, &[Due]),
+                (OnlyCopyMoved, "the store of the only replica in sync is moved, and another one has more records", Loss::None, Pause::Yes, &[]),
                 RESTORE,
             ],
             Self::AsyncController => &[

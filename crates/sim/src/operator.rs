@@ -395,6 +395,7 @@ impl Operator {
                 disk.restore(&disk.copy());
             }
             self.world().sleep(ms).await;
+            self.note(EventKind::StoreMoved { machine: machine.name.clone() });
         };
         machine.keep_down(steps).await;
     }

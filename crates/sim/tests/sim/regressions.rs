@@ -290,12 +290,18 @@ fn the_plans_that_have_shown_faults_keep_the_guarantees() {
     let seeds = [
         // A power cut took the checksum of damaged bytes.
         2682,
+        // The only replica in sync could not tell its moved store from an old copy.
+        4965,
         // A controller that had just started did not notice that a master resigned.
         21575,
+        // A member of a Raft group took the entries that it had removed for a copy as a lost store.
+        26777,
         // A late receive of a gRPC consumer gave the messages of the next one back.
         28036,
         // The undo of a drain waited for a group that keeps its own offsets.
         29099,
+        // A restore took an old end of its own log for new messages, after the clock was set back.
+        29388,
         // A master did not notice that its name servers had reset their connections.
         51351,
         // A master without file descriptors kept its role.
