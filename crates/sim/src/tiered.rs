@@ -18,6 +18,7 @@ use skua_protocol::{Millis, QueueId, RequestCode as Code, ResponseCode};
 use skua_seeds::Random;
 use skua_store::disk::{CrashKind, DiskFaults};
 use skua_store::{Disk, IMPORT_MARKER_FILE, Store};
+use skua_tiered::{Backup, RestorePlan};
 
 use crate::bucket::BucketHealth;
 use crate::client::Client;
@@ -36,6 +37,8 @@ pub(crate) const BUCKET_URL: &str = "s3://bucket";
 const COPY_URL: &str = "s3://copy";
 /// The moments of a history that are restored.
 const RESTORE_POINT_COUNT: usize = 2;
+/// One of so many histories restores all its moments, because that takes much longer than the history.
+const HISTORIES_PER_FULL_CHECK: u64 = 100;
 /// The longest wait for the end of the copy, and for a tool.
 pub(crate) const WAIT_TIMEOUT_MS: i64 = 120_000;
 
@@ -306,41 +309,61 @@ fn restore_with_faults(
     Ok(false)
 }
 
-/// Restores the oldest and the newest moment that `skua backup list` offers for each generation, and one
-/// between them. Returns true if the logs of one generation have exactly the `expected` records of their
-/// moments. The other generations are logs that their masters have lost.
+/// The plans for all moments of a generation that `skua backup list` offers, the newest first. Each comes with
+/// the last moment that has this plan.
+async fn plan_offered_moments(
+    backup: &Backup,
+    nth: usize,
+) -> anyhow::Result<Vec<(Millis, RestorePlan)>> {
+    let (mut plans, mut moment) = (Vec::new(), backup.generations()[nth].last_stored());
+    let Ok(oldest) = backup.oldest_moment(nth).await? else { return Ok(plans) };
+    while moment >= oldest {
+        let plan = backup.plan(Some(nth), Some(moment), false).await;
+        let plan = plan.and_then(|plan| plan.losses.first().cloned().map_or(Ok(plan), Err));
+        let plan = plan.with_context(|| format!("`list` offers {moment:?} of generation {nth}"))?;
+        ensure!(plan.last_stored <= moment, "the plan for {moment:?} has later records");
+        let earlier = plan.last_stored.plus(-1);
+        plans.push((std::mem::replace(&mut moment, earlier), plan));
+    }
+    Ok(plans)
+}
+
+/// Plans a restore to every moment that `skua backup list` offers. Carries out the oldest plan, the newest one,
+/// and one between them, but in some histories all plans. Returns true if the logs of one generation have
+/// exactly the `expected` records of their moments. The other generations are logs that their masters have lost.
 fn check_offered_moments(
     cluster: &Cluster,
     spare: &Rc<Machine>,
-    expected: &[Vec<Bytes>],
+    (generations, expected): (usize, &[Vec<Bytes>]),
     dice: &mut Random,
 ) -> anyhow::Result<bool> {
-    let (world, own) = (cluster.world(), spare.clone());
-    let offers = finish(world, async move {
-        let (backup, mut offers) = (own.backup().await?, Vec::new());
-        for (nth, generation) in backup.generations().iter().enumerate() {
-            let oldest = backup.oldest_moment(nth).await?;
-            offers.extend(oldest.map(|oldest| (nth, oldest, generation.last_stored())));
-        }
-        Ok(offers)
-    })?;
     let expected =
         Vec::from_iter(expected.iter().flatten().filter_map(|it| Record::parse(it).ok()));
+    let (world, restores_all) = (cluster.world(), dice.one_in(HISTORIES_PER_FULL_CHECK));
     let mut has_history = false;
-    for (nth, oldest, newest) in offers {
-        let between = oldest.plus(dice.below(newest.since(oldest).max(0) as u64 + 1) as i64);
-        let mut is_history = true;
-        for moment in [oldest, between, newest] {
-            spare.lose_store();
-            let own = spare.clone();
-            let restore = async move { own.restore_backup(Some(nth), Some(moment)).await };
-            let restored = finish(world, restore);
-            // With a clock that was set back, a time names several moments.
-            if restored.is_err() && cluster.plan.faults.contains(&Fault::ClockJumps) {
-                is_history = false;
+    for nth in 0..generations {
+        let own = spare.clone();
+        let plans =
+            finish(world, async move { plan_offered_moments(&own.backup().await?, nth).await });
+        // With a clock that was set back, a time names several moments.
+        if plans.is_err() && cluster.plan.faults.contains(&Fault::ClockJumps) {
+            continue;
+        }
+        let plans = plans?;
+        let samples = [0, dice.below(plans.len() as u64) as usize, plans.len().saturating_sub(1)];
+        let mut is_history = !plans.is_empty();
+        for (index, (moment, plan)) in plans.into_iter().enumerate() {
+            is_history &= expected.iter().all(|record| {
+                ((record.physical_offset() as u64) < plan.to.0)
+                    == (record.store_timestamp() <= moment)
+            });
+            if !restores_all && !samples.contains(&index) {
                 continue;
             }
-            restored.with_context(|| format!("`list` offers {moment:?} of generation {nth}"))?;
+            spare.lose_store();
+            let own = spare.clone();
+            finish(world, async move { own.restore_backup(Some(nth), Some(moment)).await })
+                .with_context(|| format!("`list` offers {moment:?} of generation {nth}"))?;
             let store = spare.open_store();
             let (start, log) = (store.min_physical_offset().0, LogSnapshot::of(&store));
             let Some(log) = log else { continue };
@@ -393,7 +416,8 @@ fn check(cluster: &Rc<Cluster>, moments: &[LogSnapshot]) -> anyhow::Result<()> {
         );
     }
     let mut dice = Random(!cluster.plan.fault_seed());
-    let offered = check_offered_moments(cluster, &spare, &expected, &mut Random(!dice.0))?;
+    let offered =
+        check_offered_moments(cluster, &spare, (generations, &expected), &mut Random(!dice.0))?;
     let may_mislead = cluster.plan.faults.contains(&Fault::ClockJumps);
     ensure!(
         offered || may_mislead,
