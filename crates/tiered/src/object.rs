@@ -1,6 +1,7 @@
 //! The layout that segments and indexes share: a head, and then pages. A reader fetches the head and
 //! the one page that it needs. All numbers are big-endian.
 
+use std::cell::RefCell;
 use std::ops::{Range, RangeInclusive};
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -17,6 +18,11 @@ pub(crate) const FORMAT_VERSION: u8 = 2;
 const COMPRESSION_LEVEL: i32 = 1;
 /// The best level that needs no large window.
 const COMPRESSION_LEVEL_MAX: i32 = 19;
+
+thread_local! {
+    /// A new one asks the processor for its features, and a virtual machine is slow to answer that.
+    static DECOMPRESSOR: RefCell<Decompressor<'static>> = RefCell::default();
+}
 
 /// The pages of an object are in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -98,7 +104,7 @@ impl PageLocation {
         let page = page.get(..zstd::zstd_safe::find_frame_compressed_size(page).ok()?)?;
         let len = Decompressor::upper_bound(page)
             .filter(|len| *len == self.content_len as usize && *len as u64 <= OBJECT_LEN_MAX)?;
-        zstd::bulk::decompress(page, len).ok().map(Bytes::from)
+        DECOMPRESSOR.with_borrow_mut(|it| it.decompress(page, len)).ok().map(Bytes::from)
     }
 
     /// The stored bytes of this page for other content with the same length and CRC. They have the length
