@@ -37,8 +37,10 @@ pub(crate) const BUCKET_URL: &str = "s3://bucket";
 const COPY_URL: &str = "s3://copy";
 /// The moments of a history that are restored.
 const RESTORE_POINT_COUNT: usize = 2;
-/// One of so many histories restores all its moments, because that takes much longer than the history.
+/// Only one of so many histories restores all its moments, and only if it has few of them. That takes much
+/// longer than the history itself.
 const HISTORIES_PER_FULL_CHECK: u64 = 100;
+const FULL_CHECK_MOMENTS_MAX: usize = 200;
 /// The longest wait for the end of the copy, and for a tool.
 pub(crate) const WAIT_TIMEOUT_MS: i64 = 120_000;
 
@@ -350,6 +352,7 @@ fn check_offered_moments(
             continue;
         }
         let plans = plans?;
+        let restores_all = restores_all && plans.len() <= FULL_CHECK_MOMENTS_MAX;
         let samples = [0, dice.below(plans.len() as u64) as usize, plans.len().saturating_sub(1)];
         let mut is_history = !plans.is_empty();
         for (index, (moment, plan)) in plans.into_iter().enumerate() {
