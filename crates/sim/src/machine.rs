@@ -24,6 +24,7 @@ use skua_store::disk::{CrashKind, DiskFaults, SimDisk, SyncStall};
 use skua_store::{CorruptionPolicy, Disk, Store, StoreControl};
 use skua_tiered::{Backup, ToolOptions};
 
+use crate::bucket::BucketHealth;
 use crate::damage::{self, FileDamage};
 use crate::disk::CallFault;
 use crate::grpc::GrpcPort;
@@ -246,13 +247,32 @@ impl Machine {
         let process = Process::new(&self.host);
         self.process.replace(Some(process.clone()));
         self.terminate.take();
-        self.note(EventKind::Started { machine: self.name.clone() });
+        self.note_start(&process);
         let (machine, own) = (self.clone(), process.clone());
         process.spawn_thread(async move { own.exit(machine.main(&own).await) });
         let machine = self.clone();
         self.site.world.spawn(OPERATOR_TASK_OWNER, async move {
             if let Some(exit) = process.exited().await {
                 machine.has_exited(exit);
+            }
+        });
+    }
+
+    /// The first start of a store needs its object store. So the broker counts as down until that has answered.
+    fn note_start(self: &Rc<Self>, process: &Rc<Process>) {
+        let started = EventKind::Started { machine: self.name.clone() };
+        let bucket = self.key("tieredStoreUrl").map(|url| self.site.ports.object_stores.at(&url));
+        let has_worked = |it: &Self| it.host.disk.exists("/store/tieredStore".as_ref());
+        if bucket.is_none_or(|it| it.health.get() == BucketHealth::Good) || has_worked(self) {
+            return self.note(started);
+        }
+        let (machine, process) = (self.clone(), process.clone());
+        self.site.world.spawn(OPERATOR_TASK_OWNER, async move {
+            while machine.process.borrow().as_ref().is_some_and(|it| Rc::ptr_eq(it, &process)) {
+                if has_worked(&machine) {
+                    return machine.note(started);
+                }
+                machine.site.world.sleep(10).await;
             }
         });
     }

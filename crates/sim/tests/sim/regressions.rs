@@ -304,6 +304,8 @@ fn the_plans_that_have_shown_faults_keep_the_guarantees() {
         29388,
         // A master did not notice that its name servers had reset their connections.
         51351,
+        // The checker did not know that the first start of a new slave needs the object store.
+        78801,
         // A master without file descriptors kept its role.
         94217,
         // The thread for delayed messages healed the log.
