@@ -7,11 +7,10 @@ use clap::ValueEnum;
 use skua_protocol::QueueCount;
 use skua_protocol::attributes::Attributes;
 use skua_protocol::body::{BrokerData, PERM_READ, PERM_WRITE, RouteData, TopicConfig, TopicStats};
-use skua_protocol::names::{MESSAGE_TYPE, SEND_LIMIT_ATTRIBUTE};
+use skua_protocol::names::{MESSAGE_TYPE, ORDER_TOPIC_CONFIG, SEND_LIMIT_ATTRIBUTE};
 use skua_protocol::request::{DeleteTopicInBroker, DeleteTopicInNamesrv};
 
 use crate::client::{ClusterClient, ROUTE_RETRY_DELAY, route};
-use crate::commands::kv::{self, ORDER_TOPIC_CONFIG};
 use crate::commands::topic::merge_order;
 use crate::failure::AdminError;
 use crate::offsets::between;
@@ -106,7 +105,7 @@ pub(crate) async fn wait_until_route(
         if cluster.route(topic).await.is_ok_and(|route| is_complete(&route)) {
             break;
         }
-        tokio::time::sleep(ROUTE_RETRY_DELAY).await;
+        cluster.sleep(ROUTE_RETRY_DELAY).await;
     }
 }
 
@@ -129,9 +128,9 @@ pub(crate) async fn update_order(
     broker: &str,
     queues: QueueCount,
 ) -> Result<(), AdminError> {
-    let Some(old) = kv::get(cluster, ORDER_TOPIC_CONFIG, topic).await? else { return Ok(()) };
+    let Some(old) = cluster.value(ORDER_TOPIC_CONFIG, topic).await? else { return Ok(()) };
     let new = merge_order(&old, broker, &format!("{broker}:{queues}"));
-    if new == old { Ok(()) } else { kv::put(cluster, ORDER_TOPIC_CONFIG, topic, &new).await }
+    if new == old { Ok(()) } else { cluster.put_value(ORDER_TOPIC_CONFIG, topic, &new).await }
 }
 
 /// Deletes a topic from the brokers of its route, then from the name servers.
@@ -145,8 +144,8 @@ pub(crate) async fn remove(
         cluster.broker(addr, &DeleteTopicInBroker { topic: topic.into() }).await?;
     }
     remove_routes(cluster, topic, brokers.iter().map(|broker| broker.cluster.as_str())).await?;
-    if kv::get(cluster, ORDER_TOPIC_CONFIG, topic).await?.is_some() {
-        kv::remove(cluster, ORDER_TOPIC_CONFIG, topic).await?;
+    if cluster.value(ORDER_TOPIC_CONFIG, topic).await?.is_some() {
+        cluster.remove_value(ORDER_TOPIC_CONFIG, topic).await?;
     }
     Ok(())
 }

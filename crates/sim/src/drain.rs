@@ -6,9 +6,10 @@
 use std::cell::Cell;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::time::Duration;
 
-use skua_admin::drain::{BrokerDrain, DrainOptions, DrainRuntime, DrainStatus, IgnoredBacklog};
-use skua_admin::failure::AdminError;
+use skua_admin::client::{CALL_TIMEOUT, ClientRuntime, ClusterClient};
+use skua_admin::drain::{BrokerDrain, DrainOptions, DrainStatus, IgnoredBacklog};
 use skua_checker::{Anomaly, Event, EventKind, MessageKind};
 use skua_protocol::body::{KvTable, PERM_WRITE, RouteData, SummaryPage, TopicSummary};
 use skua_protocol::names::{CHECK_MAX_TIME_TOPIC, SCHEDULE_TOPIC, TIMER_TOPIC};
@@ -55,34 +56,34 @@ pub fn plan_of(brokers: BrokerTopology, seed: u64) -> SimulationPlan {
     plan
 }
 
-/// The machine of the operator. It loses an answer now and then.
-struct SimDrainRuntime {
+/// The operator who runs the drain.
+struct DrainOperator {
+    cluster: ClusterClient,
     client: Rc<Client>,
-    name_servers: Vec<String>,
-    loses_answers: Rc<Cell<bool>>,
     /// The groups that pull, and commit their offsets.
     pulling_groups: Vec<String>,
 }
 
-impl DrainRuntime for SimDrainRuntime {
-    fn name_servers(&self) -> &[String] {
-        &self.name_servers
-    }
+/// The machine of the operator. It loses an answer now and then.
+struct LossyRuntime {
+    client: Rc<Client>,
+    loses_answers: Rc<Cell<bool>>,
+}
 
+impl ClientRuntime for LossyRuntime {
     fn call<'a>(
         &'a self,
         addr: &'a str,
         request: Command,
-    ) -> Pin<Box<dyn Future<Output = Result<Command, AdminError>> + 'a>> {
+        timeout: Duration,
+    ) -> Pin<Box<dyn Future<Output = Result<Command, String>> + 'a>> {
         Box::pin(async move {
             let Client { link, world, .. } = &*self.client;
-            let failed =
-                |cause| AdminError::Call { addr: addr.into(), cause: format!("{addr}: {cause}") };
             let to = addr.parse().expect("servers register their addresses");
-            let answer = link.call_at(to, request.clone(), 5000).await;
-            let mut answer = answer.map_err(|why| failed(why.to_string()))?;
+            let answer = link.call_at(to, request.clone(), timeout.as_millis() as i64).await;
+            let mut answer = answer.map_err(|why| format!("{addr}: {why}"))?;
             if self.loses_answers.get() && world.one_in(300) {
-                return Err(failed("the answer is lost".to_owned()));
+                return Err(format!("{addr}: the answer is lost"));
             }
             if let Some(InjectedBug::DrainOverlooks(topic)) = link.route.site.planted {
                 hide(topic, &request, &mut answer);
@@ -91,10 +92,10 @@ impl DrainRuntime for SimDrainRuntime {
         })
     }
 
-    fn sleep(&self, ms: i64) -> Pin<Box<dyn Future<Output = ()> + '_>> {
+    fn sleep(&self, duration: Duration) -> Pin<Box<dyn Future<Output = ()> + '_>> {
         // Longer pauses make a history cheaper.
         let world = &self.client.world;
-        Box::pin(world.sleep(ms * world.pick(&[1, 3, 8])))
+        Box::pin(world.sleep(duration.as_millis() as i64 * world.pick(&[1, 3, 8])))
     }
 
     fn now(&self) -> Millis {
@@ -132,7 +133,7 @@ fn hide(topic: &str, request: &Command, answer: &mut Command) {
 }
 
 /// Runs the command once. Returns `None` if it has failed.
-async fn command(tool: &SimDrainRuntime, options: &DrainOptions) -> Option<DrainStatus> {
+async fn command(tool: &DrainOperator, options: &DrainOptions) -> Option<DrainStatus> {
     let history = &tool.client.history;
     // One second is too short for most clients, so that waiting alone hides no mistake. But only its
     // heartbeats show a group that has no offset.
@@ -144,7 +145,7 @@ async fn command(tool: &SimDrainRuntime, options: &DrainOptions) -> Option<Drain
     let client_refresh_ms =
         if tool.pulling_groups.iter().all(has_committed) { 1000 } else { 35_000 };
     let options = DrainOptions { client_refresh_ms, ..options.clone() };
-    let mut drain = BrokerDrain::new(tool, &options);
+    let mut drain = BrokerDrain::new(&tool.cluster, &options);
     let mut last = String::new();
     let report = |status: &DrainStatus| {
         let waits = Vec::from_iter(status.waits.iter().map(|wait| &*wait.text)).join("; ");
@@ -162,15 +163,16 @@ async fn command(tool: &SimDrainRuntime, options: &DrainOptions) -> Option<Drain
     status.inspect_err(|why| history.note(EventKind::Note(format!("the drain fails: {why}")))).ok()
 }
 
-fn prepare(cluster: &Cluster, loses_answers: Rc<Cell<bool>>) -> (SimDrainRuntime, DrainOptions) {
+fn prepare(cluster: &Cluster, loses_answers: Rc<Cell<bool>>) -> (DrainOperator, DrainOptions) {
     let (world, plan) = (cluster.world(), &cluster.plan);
     let name_servers = cluster.servers.name_servers.iter().map(|it| it.addr().to_string());
     let pulling =
         plan.groups.iter().filter(|it| matches!(it.mode, ConsumeMode::Push | ConsumeMode::Pull));
-    let tool = SimDrainRuntime {
-        client: Client::new(&cluster.route),
-        name_servers: name_servers.collect(),
-        loses_answers,
+    let client = Client::new(&cluster.route);
+    let runtime = LossyRuntime { client: client.clone(), loses_answers };
+    let tool = DrainOperator {
+        cluster: ClusterClient::on(runtime, name_servers.collect(), CALL_TIMEOUT),
+        client,
         pulling_groups: Vec::from_iter(pulling.map(|it| it.name.clone())),
     };
     // A producer that got no acknowledgement never decides its transaction.
@@ -188,7 +190,7 @@ fn prepare(cluster: &Cluster, loses_answers: Rc<Cell<bool>>) -> (SimDrainRuntime
     (tool, options)
 }
 
-async fn undo(tool: &SimDrainRuntime, options: &DrainOptions) {
+async fn undo(tool: &DrainOperator, options: &DrainOptions) {
     while command(tool, &DrainOptions { is_undo: true, ..options.clone() }).await.is_none() {
         tool.client.world.sleep(1000).await;
     }

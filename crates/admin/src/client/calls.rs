@@ -91,7 +91,7 @@ impl ClusterClient {
 }
 
 /// The request of [`ClusterClient::put_topic`].
-pub(crate) fn topic_request(topic: &TopicConfig) -> UpdateAndCreateTopic {
+fn topic_request(topic: &TopicConfig) -> UpdateAndCreateTopic {
     let attribute = |(name, value): (&String, &String)| match value.as_str() {
         "" => name.clone(),
         value => format!("{name}={value}"),

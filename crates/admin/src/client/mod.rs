@@ -6,8 +6,10 @@
 mod calls;
 pub mod consumer;
 pub(crate) mod dry_run;
+mod name_servers;
 pub mod producer;
 pub mod route;
+mod runtime;
 pub(crate) mod unique_id;
 
 use std::cell::RefCell;
@@ -17,24 +19,22 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::{StreamExt, stream};
+use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::de::DeserializeOwned;
 use skua_config::Properties;
 use skua_protocol::ResponseCode;
-use skua_protocol::body::{BrokerData, ClusterInfo, KnownBrokers, KvTable, RouteData};
+use skua_protocol::body::{BrokerData, KvTable};
 use skua_protocol::record::Message;
-use skua_protocol::request::{
-    GetBrokerClusterInfo, GetBrokerConfig, GetBrokerRuntimeInfo, GetKnownBrokers, GetKvConfig,
-    GetRouteInfoByTopic, Request,
-};
+use skua_protocol::request::{GetBrokerConfig, GetBrokerRuntimeInfo, GetKvConfig, Request};
 use skua_protocol::request_code::ServerKind;
-use skua_protocol::{Command, RequestCode, json};
+use skua_protocol::{Command, Millis, RequestCode, json};
 use skua_remoting::{Client, ClientOptions};
 
 use crate::failure::{AdminError, ServerRole};
 
-pub(crate) use calls::topic_request;
 use dry_run::DryRun;
+pub use runtime::ClientRuntime;
+use runtime::TokioRuntime;
 
 /// Default of the longest wait for one answer, as in Java's mqadmin.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -60,10 +60,9 @@ pub(crate) fn account() -> Option<String> {
     request.fields.get(skua_acl::ACCESS_KEY).map(str::to_owned)
 }
 
-/// A cluster as a client sees it: a list of name servers, and connections that are opened on
-/// demand.
+/// A cluster as a client sees it: a list of name servers, and a way to call servers.
 pub struct ClusterClient {
-    client: Client,
+    runtime: Box<dyn ClientRuntime>,
     has_account: bool,
     name_servers: Vec<String>,
     timeout: Duration,
@@ -188,14 +187,32 @@ impl ClusterClient {
     pub fn with(mut options: ClientOptions, name_servers: Vec<String>, timeout: Duration) -> Self {
         // A whole table of topics or groups can be longer than the frames that servers accept.
         options.limits.frame_len_max = json::TEXT_LEN_MAX;
-        Self {
-            has_account: options.hook.is_some(),
-            client: Client::new(options),
-            name_servers,
-            timeout,
-            rehearsal: None,
-            versions: RefCell::default(),
-        }
+        let has_account = options.hook.is_some();
+        let runtime = TokioRuntime::new(Client::new(options));
+        Self { has_account, ..Self::on(runtime, name_servers, timeout) }
+    }
+
+    /// A cluster that is called through another network, such as a simulated one.
+    pub fn on(
+        runtime: impl ClientRuntime + 'static,
+        name_servers: Vec<String>,
+        timeout: Duration,
+    ) -> Self {
+        let (runtime, versions) = (Box::new(runtime), RefCell::default());
+        Self { runtime, has_account: false, name_servers, timeout, rehearsal: None, versions }
+    }
+
+    pub(crate) async fn sleep(&self, duration: Duration) {
+        self.runtime.sleep(duration).await;
+    }
+
+    pub(crate) fn now(&self) -> Millis {
+        self.runtime.now()
+    }
+
+    /// A clock that never jumps.
+    pub(crate) fn monotonic(&self) -> Millis {
+        self.runtime.monotonic()
     }
 
     /// Returns true if the requests are signed.
@@ -271,16 +288,9 @@ impl ClusterClient {
         request: Command,
         timeout: Duration,
     ) -> Result<Command, AdminError> {
-        let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
         let server = RequestCode::from_i32(request.code).map(RequestCode::server);
-        let command = self.client.call(addr, request, timeout_ms).await.map_err(|cause| {
-            let cause = if skua_config::addresses::is_valid(addr) {
-                cause.to_string()
-            } else {
-                format!("`{addr}` is not an address: write host:port, and `;` between name servers")
-            };
-            AdminError::Call { addr: addr.to_owned(), cause }
-        })?;
+        let answer = self.runtime.call(addr, request, timeout).await;
+        let command = answer.map_err(|cause| AdminError::Call { addr: addr.to_owned(), cause })?;
         if server == Some(ServerKind::NameServer) {
             self.versions.borrow_mut().insert(addr.to_owned(), command.version);
         }
@@ -304,6 +314,15 @@ impl ClusterClient {
     ) -> Result<ServerResponse, AdminError> {
         let request = Command::request(header).with_body(body);
         self.call(addr, request).await?.accepted(ServerRole::Broker)
+    }
+
+    /// Like [`broker`](Self::broker), for an answer whose body is JSON.
+    pub(crate) async fn broker_json<T: DeserializeOwned>(
+        &self,
+        addr: &str,
+        header: &impl Request,
+    ) -> Result<T, AdminError> {
+        self.broker(addr, header).await?.json()
     }
 
     /// The answer of the first of `addrs` that accepts the request, else the last failure.
@@ -364,11 +383,8 @@ impl ClusterClient {
         &self,
         header: &H,
     ) -> Result<Vec<ServerResponse>, AdminError> {
-        let mut answers = Vec::new();
-        for addr in self.name_servers()? {
-            answers.push(self.namesrv_at(addr, header, Bytes::new()).await);
-        }
-        answers.into_iter().collect()
+        let asked = self.name_servers()?.iter().map(|at| self.namesrv_at(at, header, Bytes::new()));
+        several(asked).await.into_iter().collect()
     }
 
     /// Fails unless a deletion at these brokers can be whole. It needs their masters and all name
@@ -382,8 +398,8 @@ impl ClusterClient {
         let is_chosen = |cluster: &str| brokers.iter().any(|it| it.cluster == cluster);
         let mut first = None;
         for addr in self.name_servers()? {
-            let info = match self.namesrv_at(addr, &GetBrokerClusterInfo {}, Bytes::new()).await {
-                Ok(answer) => answer.json::<ClusterInfo>()?,
+            let info = match self.info_at(addr).await {
+                Ok(info) => info,
                 Err(failure) => {
                     return refuse(format!(
                         "{}. Start this name server, or leave it out of the list of name servers",
@@ -417,31 +433,38 @@ impl ClusterClient {
         is_chosen: impl Fn(&str) -> bool,
     ) -> Result<Option<String>, AdminError> {
         let registered = self.info().await?.broker_addr_table;
-        let ask = async |addr: &String| {
-            self.namesrv_at(addr, &GetKnownBrokers {}, Bytes::new()).await?.json::<KnownBrokers>()
-        };
-        let known = all(self.name_servers()?.iter().map(ask)).await;
-        let gone = known.into_iter().flatten().flat_map(|known| known.lost).find(|lost| {
-            (lost.cluster.is_empty() || is_chosen(&lost.cluster))
-                && !registered.contains_key(&lost.broker_name)
-        });
+        let known = all(self.name_servers()?.iter().map(|addr| self.known_brokers(addr))).await;
+        let gone =
+            known.into_iter().flatten().flatten().flat_map(|known| known.lost).find(|lost| {
+                (lost.cluster.is_empty() || is_chosen(&lost.cluster))
+                    && !registered.contains_key(&lost.broker_name)
+            });
         Ok(gone.map(|lost| lost.broker_name))
-    }
-
-    pub async fn route(&self, topic: &str) -> Result<RouteData, AdminError> {
-        let header =
-            GetRouteInfoByTopic { topic: topic.into(), accept_standard_json_only: Some(true) };
-        self.namesrv(&header).await?.json()
-    }
-
-    pub async fn info(&self) -> Result<ClusterInfo, AdminError> {
-        self.namesrv(&GetBrokerClusterInfo {}).await?.json()
     }
 }
 
 /// Runs [`CONCURRENT_REQUESTS_MAX`] futures at a time. The answers are in the order of the futures.
 pub(crate) async fn several<F: Future>(work: impl IntoIterator<Item = F>) -> Vec<F::Output> {
     stream::iter(work).buffered(CONCURRENT_REQUESTS_MAX).collect().await
+}
+
+/// Like [`several`], but stops at the first failure.
+pub(crate) async fn each<T, F>(work: impl IntoIterator<Item = F>) -> Result<Vec<T>, AdminError>
+where
+    F: Future<Output = Result<T, AdminError>>,
+{
+    stream::iter(work).buffered(CONCURRENT_REQUESTS_MAX).try_collect().await
+}
+
+/// Turns a refusal with this code into `None`.
+pub(crate) fn unless<T>(
+    code: ResponseCode,
+    result: Result<T, AdminError>,
+) -> Result<Option<T>, AdminError> {
+    match result {
+        Err(failure) if failure.is_code(code) => Ok(None),
+        result => result.map(Some),
+    }
 }
 
 /// Runs all futures at the same time. The answers are in the order of the futures.

@@ -15,7 +15,6 @@ use skua_protocol::request::{
     GetProducerConnectionList,
 };
 
-use super::topic::all_topics;
 use crate::client::route;
 use crate::command::{CommandContext, SubCommand};
 use crate::failure::AdminError;
@@ -277,7 +276,7 @@ impl fmt::Display for GroupProgressTable {
 
 pub(crate) async fn progress_of_all(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let mut rows = Vec::new();
-    for retry in all_topics(&context.cluster).await? {
+    for retry in context.cluster.topic_names().await? {
         let Some(group) = retry.strip_prefix(RETRY_PREFIX) else { continue };
         let stats = consume_stats(context, &retry, group, None).await.unwrap_or_else(|failure| {
             context.complain(&failure);

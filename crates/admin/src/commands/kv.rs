@@ -1,15 +1,12 @@
 //! The key-value configuration of the name servers, and the queues of ordered topics in it.
 
 use serde_json::json;
-use skua_protocol::ResponseCode;
-use skua_protocol::request::{DeleteKvConfig, GetKvConfig, GetKvConfigResponse, PutKvConfig};
+use skua_protocol::names::ORDER_TOPIC_CONFIG;
+use skua_protocol::request::{GetKvConfig, GetKvConfigResponse};
 
-use crate::client::ClusterClient;
 use crate::command::{CommandContext, SubCommand, SuccessMessage};
 use crate::failure::AdminError;
 use crate::options::{required, value};
-
-pub(crate) use skua_protocol::names::ORDER_TOPIC_CONFIG;
 
 pub(crate) const UPDATE_KV_CONFIG: SubCommand = SubCommand {
     name: "updateKvConfig",
@@ -49,52 +46,14 @@ pub(crate) const UPDATE_ORDER_CONF: SubCommand = SubCommand {
     run: |context| Box::pin(order_conf(context)),
 };
 
-/// The value of a key, from the first name server that can be reached.
-pub(crate) async fn get(
-    cluster: &ClusterClient,
-    namespace: &str,
-    key: &str,
-) -> Result<Option<String>, AdminError> {
-    let header = GetKvConfig { namespace: namespace.into(), key: key.into() };
-    match cluster.namesrv(&header).await {
-        Ok(answer) => {
-            let GetKvConfigResponse { value } = answer.header()?;
-            Ok(value.map(|value| value.to_string()))
-        }
-        Err(refused) if refused.is_code(ResponseCode::QueryNotFound) => Ok(None),
-        Err(failure) => Err(failure),
-    }
-}
-
-/// Sets the value of a key at every name server.
-pub(crate) async fn put(
-    cluster: &ClusterClient,
-    namespace: &str,
-    key: &str,
-    value: &str,
-) -> Result<(), AdminError> {
-    let header = PutKvConfig { namespace: namespace.into(), key: key.into(), value: value.into() };
-    cluster.every_namesrv(&header).await.map(drop)
-}
-
-/// Removes a key at every name server.
-pub(crate) async fn remove(
-    cluster: &ClusterClient,
-    namespace: &str,
-    key: &str,
-) -> Result<(), AdminError> {
-    let header = DeleteKvConfig { namespace: namespace.into(), key: key.into() };
-    cluster.every_namesrv(&header).await.map(drop)
-}
-
 async fn update(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let (namespace, key) = (context.required("s")?, context.required("k")?);
-    put(&context.cluster, namespace, key, context.required("v")?).await?;
+    context.cluster.put_value(namespace, key, context.required("v")?).await?;
     context.print(&SuccessMessage::new("create or update kv config to namespace success."))
 }
 
 async fn delete(context: &CommandContext<'_>) -> Result<(), AdminError> {
-    remove(&context.cluster, context.required("s")?, context.required("k")?).await?;
+    context.cluster.remove_value(context.required("s")?, context.required("k")?).await?;
     context.print(&SuccessMessage::new("delete kv config from namespace success."))
 }
 
@@ -111,13 +70,13 @@ async fn order_conf(context: &CommandContext<'_>) -> Result<(), AdminError> {
         }
         "put" => {
             let conf = context.required("v")?;
-            put(&context.cluster, ORDER_TOPIC_CONFIG, topic, conf).await?;
+            context.cluster.put_value(ORDER_TOPIC_CONFIG, topic, conf).await?;
             let sentence = format!("update orderConf success. topic=[{topic}], orderConf=[{conf}]");
             context
                 .print(&SuccessMessage::new(sentence).with("topic", topic).with("orderConf", conf))
         }
         "delete" => {
-            remove(&context.cluster, ORDER_TOPIC_CONFIG, topic).await?;
+            context.cluster.remove_value(ORDER_TOPIC_CONFIG, topic).await?;
             let sentence = format!("delete orderConf success. topic=[{topic}]");
             context.print(&SuccessMessage::new(sentence).with("topic", topic))
         }

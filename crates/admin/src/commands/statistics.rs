@@ -9,7 +9,7 @@ use skua_protocol::request::{GetBrokerConsumeStats, ViewBrokerStatsData};
 use skua_protocol::{Command, Millis};
 
 use super::consumer::consume_stats;
-use super::topic::{all_topics, groups_of};
+use super::topic::groups_of;
 use crate::client::{self, route};
 use crate::command::{CommandContext, SubCommand};
 use crate::failure::{AdminError, ServerRole};
@@ -161,7 +161,7 @@ impl fmt::Display for TopicRateTable {
 }
 
 async fn stats_all(context: &CommandContext<'_>) -> Result<(), AdminError> {
-    let mut topics = all_topics(&context.cluster).await?;
+    let mut topics = context.cluster.topic_names().await?;
     topics.retain(|topic| !is_of_group(topic));
     if let Some(only) = context.get("t") {
         topics.retain(|topic| topic == only);

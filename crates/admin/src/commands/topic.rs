@@ -7,15 +7,11 @@ use serde::Serialize;
 use serde_json::json;
 use skua_protocol::body::{
     ClusterInfo, PERM_READ, PERM_WRITE, RouteData, TopicConfig, TopicConfigList, TopicFilterType,
-    TopicList,
 };
 use skua_protocol::json;
-use skua_protocol::request::{
-    DeleteTopicInBroker, DeleteTopicInNamesrv, GetAllTopicListFromNameServer,
-    UpdateAndCreateTopicList,
-};
+use skua_protocol::names::ORDER_TOPIC_CONFIG;
+use skua_protocol::request::{DeleteTopicInBroker, DeleteTopicInNamesrv, UpdateAndCreateTopicList};
 
-use super::kv;
 use crate::client::{self, route};
 use crate::command::{CommandContext, ErrorPolicy, SubCommand, SuccessMessage};
 use crate::failure::AdminError;
@@ -221,10 +217,9 @@ async fn set_order(context: &CommandContext<'_>, topic: &TopicConfig) -> Result<
         (Some(addr), _) => {
             let name = route::broker_name_of(&info, addr)?;
             let conf = format!("{name}:{queues}");
-            let before =
-                kv::get(&context.cluster, kv::ORDER_TOPIC_CONFIG, &topic.topic_name).await?;
+            let before = context.cluster.value(ORDER_TOPIC_CONFIG, &topic.topic_name).await?;
             let merged = merge_order(before.as_deref().unwrap_or_default(), &name, &conf);
-            kv::put(&context.cluster, kv::ORDER_TOPIC_CONFIG, &topic.topic_name, &merged).await?;
+            context.cluster.put_value(ORDER_TOPIC_CONFIG, &topic.topic_name, &merged).await?;
             ("broker", conf)
         }
         (None, cluster) => {
@@ -232,7 +227,7 @@ async fn set_order(context: &CommandContext<'_>, topic: &TopicConfig) -> Result<
             let conf: Vec<String> =
                 brokers.iter().map(|broker| format!("{}:{queues}", broker.broker_name)).collect();
             let conf = conf.join(";");
-            kv::put(&context.cluster, kv::ORDER_TOPIC_CONFIG, &topic.topic_name, &conf).await?;
+            context.cluster.put_value(ORDER_TOPIC_CONFIG, &topic.topic_name, &conf).await?;
             ("cluster", conf)
         }
     };
@@ -352,13 +347,8 @@ impl fmt::Display for TopicGroupTable {
     }
 }
 
-pub(crate) async fn all_topics(cluster: &client::ClusterClient) -> Result<Vec<String>, AdminError> {
-    let list: TopicList = cluster.namesrv(&GetAllTopicListFromNameServer {}).await?.json()?;
-    Ok(list.topic_list.iter().map(ToString::to_string).collect())
-}
-
 async fn topic_list(context: &CommandContext<'_>) -> Result<(), AdminError> {
-    let topics = all_topics(&context.cluster).await?;
+    let topics = context.cluster.topic_names().await?;
     if !context.has("c") {
         return context.show(json!({"topics": topics}), text::lines(&topics));
     }

@@ -184,8 +184,9 @@ impl ClusterMonitors {
     fn start(&self, options: &ClientOptions, lasting: bool) -> Result<ClusterMonitor, AdminError> {
         let watch = ClusterMonitor::default();
         let pace = MonitorLoop { watch: Arc::downgrade(&watch), lasting };
-        let cluster = self.cluster(options);
+        let (options, name_servers) = (options.clone(), self.name_servers.clone());
         let work = move || {
+            let cluster = ClusterClient::with(options, name_servers, RPC_TIMEOUT);
             crate::block_on(async {
                 pace.run(&cluster).await;
                 Ok::<_, AdminError>(())

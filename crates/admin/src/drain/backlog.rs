@@ -23,8 +23,9 @@ use super::readers::{
     messages_from,
 };
 use super::scan::{RocksDbTransactions, TimerScan, TimerState};
-use super::servers::{BrokerMetadata, DrainClient, KeyValues, each, is_master};
+use super::servers::{BrokerMetadata, KeyValues, is_master};
 use super::wait::{BlockerKind, DrainBlocker};
+use crate::client::{ClusterClient, each};
 use crate::failure::AdminError;
 use crate::table::{TIME_UNITS, counted};
 
@@ -59,7 +60,7 @@ impl Backlog {
 
     pub(crate) async fn read(
         &mut self,
-        servers: DrainClient<'_>,
+        servers: &ClusterClient,
         broker: &BrokerMetadata,
         readers: &mut ConsumerGroups,
         scope: BacklogScope<'_>,
@@ -70,7 +71,7 @@ impl Backlog {
         let delivered = delay_progress(&servers.runtime(addr).await?);
         self.transactions.read_ends(servers, broker).await?;
         if matches!(scope, BacklogScope::Proof) && broker.is_on("popConsumerKVServiceEnable") {
-            servers.ask(addr, &PopRollback {}).await?;
+            servers.broker(addr, &PopRollback {}).await?;
         }
 
         let mut waits = Vec::new();
@@ -95,7 +96,7 @@ impl Backlog {
         if matches!(scope, BacklogScope::Topics(_)) {
             return Ok(waits);
         }
-        let (runtime, config) = (servers.runtime(addr).await?, servers.config(addr).await?);
+        let (runtime, config) = (servers.runtime(addr).await?, servers.broker_config(addr).await?);
         if runtime.get("bootTimestamp") != broker.runtime.get("bootTimestamp")
             || !is_master(&runtime, &config)
         {
@@ -117,7 +118,7 @@ fn delay_progress(runtime: &KeyValues) -> BTreeMap<i32, (i64, i64)> {
 
 /// Compares the progress with the ends of the queues.
 struct BacklogScan<'a> {
-    servers: DrainClient<'a>,
+    servers: &'a ClusterClient,
     broker: &'a BrokerMetadata,
     progress: &'a ConsumerProgress,
 }
@@ -148,7 +149,7 @@ impl BacklogScan<'_> {
         let (mut summary, mut header) = (BTreeMap::new(), GetTopicSums::default());
         while self.broker.is_skua() {
             let page: SummaryPage<TopicSummary> =
-                self.servers.json(&self.broker.addr, &header).await?;
+                self.servers.broker_json(&self.broker.addr, &header).await?;
             summary.extend(page.rows.into_iter().map(|row| (row.topic.clone(), row)));
             let Some(next) = page.next else { break };
             header.after = Some(next.into());
@@ -214,7 +215,7 @@ impl BacklogScan<'_> {
 
     async fn unread_lite_topics(&self, topic: &str) -> Result<Option<DrainBlocker>, AdminError> {
         let header = GetParentTopicInfo { topic: topic.into() };
-        let info: ParentTopicInfo = self.servers.json(&self.broker.addr, &header).await?;
+        let info: ParentTopicInfo = self.servers.broker_json(&self.broker.addr, &header).await?;
         let read = self.progress.lite_queues(topic).count() as i64;
         let unread = i64::from(info.lite_topic_count) - read;
         let text = format!("{topic} has {} that no group reads", counted(unread, "lite topic"));
@@ -284,7 +285,7 @@ impl BacklogScan<'_> {
                     count: REVIVE_ENTRIES_PER_REQUEST,
                     consumer_group: None,
                 };
-                let page: ConsumeQueueEntries = servers.json(&broker.addr, &header).await?;
+                let page: ConsumeQueueEntries = servers.broker_json(&broker.addr, &header).await?;
                 let entries = page.queue_data;
                 // RocketMQ can keep the tags in another file. Then each entry may be a check point.
                 let is_open = |code: i64| code == check_point || i32::try_from(code).is_err();

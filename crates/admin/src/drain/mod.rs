@@ -2,7 +2,7 @@
 //!
 //! A drain works in rounds. Each round reads the cluster, makes the changes that its [`DrainStage`] still
 //! lacks, and finds what it waits for. So the same code begins a drain, repeats it, and goes on after a
-//! change of the master. It reaches the servers only through a [`DrainRuntime`], so the simulation runs it, too.
+//! change of the master. It takes its clocks from the client, so the simulation runs it, too.
 //!
 //! `plan` copies and closes topics, and `order` hands ordered topics over. `backlog` finds the messages
 //! that wait, and `record` keeps the facts for an undo. [`scale`] uses drains to change the size of a cluster.
@@ -19,6 +19,7 @@ mod users;
 mod wait;
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use serde::Serialize;
 use skua_coverage::mark;
@@ -26,9 +27,10 @@ use skua_protocol::body::{
     DataVersion, PERM_READ, PERM_WRITE, RouteData, SubscriptionGroupConfig, TopicConfig,
 };
 use skua_protocol::names::{MAY_STAY_UNSAVED_FIELD, ORDER_TOPIC_CONFIG, SELF_TEST_TOPIC};
-use skua_protocol::request::{DeleteSubscriptionGroup, ForgetBroker, UpdateBrokerConfig};
-use skua_protocol::{Command, Millis, ResponseCode};
+use skua_protocol::request::{DeleteSubscriptionGroup, UpdateBrokerConfig};
+use skua_protocol::{Command, Millis};
 
+use crate::client::{ClusterClient, each};
 use crate::failure::{AdminError, ServerRole};
 use backlog::{Backlog, BacklogScope};
 use order::TopicHandovers;
@@ -36,10 +38,9 @@ use plan::{DrainPlan, listed};
 use readers::ConsumerGroups;
 use record::DrainRecord;
 pub use record::DrainStage;
-pub use servers::DrainRuntime;
 use servers::{
-    BrokerMetadata, BrokerRegistry, DrainClient, PERM_READ_WRITE, each, is_master, obeys_marker,
-    permission, queues_in, unless, with_perm,
+    BrokerMetadata, BrokerRegistry, PERM_READ_WRITE, is_master, obeys_marker, permission,
+    queues_in, with_perm,
 };
 pub use wait::{BlockerKind, DrainBlocker, IgnoredBacklog};
 
@@ -51,6 +52,10 @@ const ROUNDS_PER_FULL_SCAN: u64 = 15;
 const ACCEPT_SEND_TIME_KEY: &str = "startAcceptSendRequestTimeStamp";
 /// Its value at a closed broker: the start of the year 9000.
 const FAR_FUTURE_TIMESTAMP: &str = "221845392000000";
+
+fn duration(ms: i64) -> Duration {
+    Duration::from_millis(ms.unsigned_abs())
+}
 
 #[derive(Clone, Debug, Default)]
 pub struct DrainOptions {
@@ -114,7 +119,7 @@ struct MasterState {
 }
 
 pub struct BrokerDrain<'a> {
-    servers: DrainClient<'a>,
+    servers: &'a ClusterClient,
     options: &'a DrainOptions,
     /// The id of the record that this process works on.
     id: Option<i64>,
@@ -124,10 +129,10 @@ pub struct BrokerDrain<'a> {
 }
 
 impl<'a> BrokerDrain<'a> {
-    pub fn new(runtime: &'a dyn DrainRuntime, options: &'a DrainOptions) -> Self {
+    pub fn new(servers: &'a ClusterClient, options: &'a DrainOptions) -> Self {
         let stage = if options.is_undo { DrainStage::Undoing } else { DrainStage::Emptying };
         let (id, readers, master) = Default::default();
-        Self { servers: DrainClient(runtime), options, id, stage, readers, master }
+        Self { servers, options, id, stage, readers, master }
     }
 
     /// Finds what [`run`](Self::run) would do and wait for. Changes nothing, and fails if the drain
@@ -138,7 +143,7 @@ impl<'a> BrokerDrain<'a> {
             return Err(AdminError::other("a broker cannot be its own successor"));
         }
         let registry = servers.registry().await?;
-        let broker = servers.broker(&registry, &options.broker).await?;
+        let broker = servers.master(&registry, &options.broker).await?;
         let (record, is_new) = self.find_record(&broker).await?;
         let mut status = DrainStatus { stage: record.stage, ..DrainStatus::default() };
         let name = &broker.name;
@@ -153,7 +158,7 @@ impl<'a> BrokerDrain<'a> {
                 BTreeSet::from_iter(record.hand_overs.values().map(|it| &it.successor));
             for name in successors {
                 // The undo itself waits for a successor that is down.
-                if let Ok(successor) = servers.broker(&registry, name).await {
+                if let Ok(successor) = servers.master(&registry, name).await {
                     order::check_way_back(&broker, &successor)?;
                 }
             }
@@ -211,10 +216,10 @@ impl<'a> BrokerDrain<'a> {
         &mut self,
         mut report: impl FnMut(&DrainStatus),
     ) -> Result<DrainStatus, AdminError> {
-        let runtime = self.servers.0;
-        let start = runtime.monotonic();
+        let servers = self.servers;
+        let start = servers.monotonic();
         loop {
-            let (round_start, stage) = (runtime.monotonic(), self.stage);
+            let (round_start, stage) = (servers.monotonic(), self.stage);
             let mut status = match self.round().await {
                 Ok(status) => status,
                 Err(StopReason::Retry(failure)) => {
@@ -236,17 +241,15 @@ impl<'a> BrokerDrain<'a> {
                 continue;
             }
             report(&status);
-            let now = runtime.monotonic();
+            let now = servers.monotonic();
             if self.options.limit_ms.is_some_and(|limit| now.since(start) >= limit) {
                 mark!("a drain gives up, because its time is over");
                 let first = status.waits.first().map(|it| format!(" ({})", it.text));
                 return Err(self.stopped(&format!("the time is over{}", first.unwrap_or_default())));
             }
-            runtime
-                .sleep(
-                    now.since(round_start).clamp(POLL_INTERVAL_MS_MIN, 10 * POLL_INTERVAL_MS_MIN),
-                )
-                .await;
+            let pause_ms =
+                now.since(round_start).clamp(POLL_INTERVAL_MS_MIN, 10 * POLL_INTERVAL_MS_MIN);
+            servers.sleep(duration(pause_ms)).await;
         }
     }
 
@@ -270,7 +273,7 @@ impl<'a> BrokerDrain<'a> {
             return Ok((record, false));
         }
         let mut record =
-            DrainRecord { id: self.servers.0.now().0, revision, ..DrainRecord::default() };
+            DrainRecord { id: self.servers.now().0, revision, ..DrainRecord::default() };
         record.is_rebuilt = broker.markers().next().is_some();
         if record.is_rebuilt {
             mark!("the record of a drain is rebuilt from its marker");
@@ -279,7 +282,7 @@ impl<'a> BrokerDrain<'a> {
             record.read_only = read_only.map(|topic| topic.topic_name.clone()).collect();
             for addr in &broker.members {
                 if !obeys_marker(&self.servers.runtime(addr).await?) {
-                    let former = permission(&self.servers.config(addr).await?);
+                    let former = permission(&self.servers.broker_config(addr).await?);
                     record.permissions.insert(addr.clone(), former);
                 }
             }
@@ -343,7 +346,7 @@ impl<'a> BrokerDrain<'a> {
     async fn round(&mut self) -> Result<DrainStatus, StopReason> {
         let Self { servers, options, .. } = *self;
         let registry = servers.registry().await?;
-        let mut broker = servers.broker(&registry, &options.broker).await?;
+        let mut broker = servers.master(&registry, &options.broker).await?;
         let Some(mut record) = self.record(&broker).await? else {
             DrainRecord::delete(servers, &broker).await?;
             return Ok(DrainStatus { done: true, ..DrainStatus::default() });
@@ -418,7 +421,7 @@ impl<'a> BrokerDrain<'a> {
         for addr in Vec::from_iter([&broker.addr].into_iter().chain(slaves).cloned()) {
             let is_slave = addr != broker.addr;
             let config =
-                if is_slave { servers.config(&addr).await? } else { broker.config.clone() };
+                if is_slave { servers.broker_config(&addr).await? } else { broker.config.clone() };
             let runtime =
                 if is_slave { servers.runtime(&addr).await? } else { broker.runtime.clone() };
             if is_slave && is_master(&runtime, &config) {
@@ -445,7 +448,7 @@ impl<'a> BrokerDrain<'a> {
             servers.call(&addr, request).await?.accepted(ServerRole::Broker)?;
             if !is_slave {
                 (broker.config, broker.runtime) =
-                    (servers.config(&addr).await?, servers.runtime(&addr).await?);
+                    (servers.broker_config(&addr).await?, servers.runtime(&addr).await?);
             }
         }
         Ok(waits)
@@ -507,7 +510,7 @@ impl<'a> BrokerDrain<'a> {
         let is_known = waits.iter().all(|wait| wait.kind != BlockerKind::Unknown);
         if self.master.routes_since.is_none() && is_known {
             if self.routes_are_closed(broker).await? {
-                self.master.routes_since = Some(servers.0.monotonic());
+                self.master.routes_since = Some(servers.monotonic());
             } else if waits.is_empty() {
                 waits.push(DrainBlocker::new(
                     BlockerKind::Unknown,
@@ -517,8 +520,7 @@ impl<'a> BrokerDrain<'a> {
         }
         // The closed broker refuses the sends of clients with old routes.
         let refresh_ms = if stage.is_closed() { 0 } else { options.client_refresh_ms };
-        let rest_ms =
-            self.master.routes_since.map(|at| refresh_ms - servers.0.monotonic().since(at));
+        let rest_ms = self.master.routes_since.map(|at| refresh_ms - servers.monotonic().since(at));
         if let Some(ms @ 1..) = rest_ms {
             let text = format!("clients can keep their old routes for {} s", (ms + 999) / 1000);
             waits.push(DrainBlocker::new(BlockerKind::Clients, text));
@@ -569,9 +571,8 @@ impl<'a> BrokerDrain<'a> {
         }
         if done {
             // Nobody waits for the members that were lost earlier.
-            let header = ForgetBroker { broker_name: broker.name.as_str().into(), address: None };
             for addr in servers.new_name_servers().await? {
-                unless(ResponseCode::RequestCodeNotSupported, servers.ask(addr, &header).await)?;
+                servers.forget_broker(addr, &broker.name, None).await?;
             }
         }
         waits.extend(found);
@@ -625,7 +626,7 @@ impl<'a> BrokerDrain<'a> {
         for marker in broker.markers() {
             let group_name = marker.as_str().into();
             let header = DeleteSubscriptionGroup { group_name, clean_offset: Some(true) };
-            servers.ask(&broker.addr, &header).await?;
+            servers.broker(&broker.addr, &header).await?;
         }
         DrainRecord::delete(servers, broker).await?;
         let absent = record.permissions.iter().filter(|(addr, _)| !broker.members.contains(*addr));

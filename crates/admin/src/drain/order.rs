@@ -16,10 +16,10 @@ use super::DrainOptions;
 use super::readers::{ConsumerGroups, ConsumerProgress, QueueRanges};
 use super::record::{DrainRecord, DrainStage, TopicHandover};
 use super::servers::{
-    BATCH_SIZE, BrokerMetadata, BrokerRegistry, DrainClient, PERM_READ_WRITE, each, queues_in,
-    with_perm,
+    BATCH_SIZE, BrokerMetadata, BrokerRegistry, PERM_READ_WRITE, queues_in, with_perm,
 };
 use super::wait::{BlockerKind, DrainBlocker};
+use crate::client::{ClusterClient, each};
 use crate::failure::AdminError;
 
 /// Broker names with their numbers of queues, in the order in which producers list them.
@@ -110,7 +110,7 @@ fn lags(
 /// A hand-over stops all consumers of the topic until the slowest is done. So it does not begin while
 /// messages wait for a group without consumers.
 pub(crate) async fn idle_groups(
-    servers: DrainClient<'_>,
+    servers: &ClusterClient,
     (broker, progress): (&BrokerMetadata, &ConsumerProgress),
     topic: &str,
     options: &DrainOptions,
@@ -196,7 +196,7 @@ pub(crate) struct TopicHandovers {
 
 /// The brokers of some transfers.
 struct TransferDirection<'a> {
-    servers: DrainClient<'a>,
+    servers: &'a ClusterClient,
     options: &'a DrainOptions,
     from: &'a BrokerMetadata,
     to: &'a BrokerMetadata,
@@ -207,7 +207,7 @@ impl TopicHandovers {
     /// does it the other way round.
     pub(crate) async fn advance(
         &mut self,
-        (servers, options): (DrainClient<'_>, &DrainOptions),
+        (servers, options): (&ClusterClient, &DrainOptions),
         (registry, broker): (&BrokerRegistry, &BrokerMetadata),
         readers: &mut ConsumerGroups,
         record: &mut DrainRecord,
@@ -240,7 +240,7 @@ impl TopicHandovers {
                 }
                 continue;
             }
-            let successor = &servers.broker(registry, &name).await?;
+            let successor = &servers.master(registry, &name).await?;
             if is_undo {
                 check_way_back(broker, successor)?;
             }
@@ -329,13 +329,13 @@ impl TopicHandovers {
             batch.iter().for_each(|it| _ = self.switched_at.remove(it.topic()));
             direction.switch(batch).await?;
             let shown = each(batch.iter().map(|it| direction.is_in_routes(it))).await?;
-            let now = servers.0.monotonic();
+            let now = servers.monotonic();
             for (transfer, _) in batch.iter().zip(shown).filter(|(_, is_shown)| *is_shown) {
                 self.switched_at.insert(transfer.topic().to_owned(), now);
                 self.ends.remove(transfer.topic());
             }
         }
-        let (now, mut waits, mut free) = (servers.0.monotonic(), Vec::new(), Vec::new());
+        let (now, mut waits, mut free) = (servers.monotonic(), Vec::new(), Vec::new());
         let progress = readers.progress(servers, from).await?;
         let is_hurried = options.is_undo && options.accepts_reordering;
         for transfer in transfers {

@@ -14,21 +14,20 @@ use skua_protocol::names::{
     self, DLQ_PREFIX, GRPC_CLIENTS, ORDER_TOPIC_CONFIG, RETRY_PREFIX, SEND_LIMIT_ATTRIBUTE,
 };
 use skua_protocol::request::{
-    GetAllMessageRequestMode, GetBrokerRuntimeInfo, GetKvListByNamespace, SetMessageRequestMode,
+    GetAllMessageRequestMode, GetBrokerRuntimeInfo, SetMessageRequestMode,
     UpdateAndGetGroupForbidden, UpdateConsumerOffset,
 };
-use skua_protocol::{Command, ResponseCode, json};
+use skua_protocol::{Command, json};
 
 use super::DrainOptions;
 use super::backlog::static_queues;
 use super::order::{self, QueueLayout};
 use super::readers::{self, ConsumerGroups, ConsumerProgress, OffsetTable, message_type};
 use super::record::{DrainRecord, DrainStage, TopicHandover};
-use super::servers::{
-    BrokerMetadata, BrokerRegistry, DrainClient, PERM_READ_WRITE, each, unless, with_perm,
-};
+use super::servers::{BrokerMetadata, BrokerRegistry, PERM_READ_WRITE, with_perm};
 use super::users::BrokerUsers;
 use super::wait::{BlockerKind, DrainBlocker};
+use crate::client::{ClusterClient, each};
 use crate::failure::{AdminError, ServerRole};
 use crate::table::counted;
 
@@ -59,7 +58,7 @@ fn as_changes<'a>(
 }
 
 async fn request_modes(
-    servers: DrainClient<'_>,
+    servers: &ClusterClient,
     broker: &BrokerMetadata,
 ) -> Result<Option<MessageRequestModes>, AdminError> {
     let answer = servers.send_if_known(broker, &GetAllMessageRequestMode {}, Vec::new()).await?;
@@ -91,7 +90,7 @@ fn shows_order(
 /// Gives a new broker the topics, groups and users of `source` that it lacks. Returns the topics that
 /// are left out, because they are ordered or have broadcast consumers.
 pub(crate) async fn fill(
-    servers: DrainClient<'_>,
+    servers: &ClusterClient,
     source: &BrokerMetadata,
     broker: BrokerMetadata,
 ) -> Result<Vec<String>, AdminError> {
@@ -148,7 +147,7 @@ struct TargetBroker {
 }
 
 impl TargetBroker {
-    async fn read(servers: DrainClient<'_>, broker: BrokerMetadata) -> Result<Self, AdminError> {
+    async fn read(servers: &ClusterClient, broker: BrokerMetadata) -> Result<Self, AdminError> {
         let offsets = readers::committed(servers, &broker.addr).await?;
         let (groups, topics, users) = Default::default();
         Ok(Self { broker, offsets, groups, topics, users })
@@ -195,7 +194,7 @@ impl TargetBroker {
 
     async fn apply(
         &self,
-        servers: DrainClient<'_>,
+        servers: &ClusterClient,
         source: &BrokerMetadata,
         (progress, modes): (&ConsumerProgress, Option<&MessageRequestModes>),
     ) -> Result<(), AdminError> {
@@ -226,7 +225,7 @@ impl TargetBroker {
             };
             let all = modes.message_request_mode_map.values().flat_map(BTreeMap::values);
             for mode in all.filter(is_missing) {
-                servers.send(addr, &SetMessageRequestMode {}, json::to_vec(mode)).await?;
+                servers.broker_with(addr, &SetMessageRequestMode {}, json::to_vec(mode)).await?;
             }
         }
         let opened = self
@@ -242,7 +241,7 @@ impl TargetBroker {
     /// the end, and skip the messages that came before its consumers learned of the queue.
     async fn start_groups(
         &self,
-        servers: DrainClient<'_>,
+        servers: &ClusterClient,
         source: &BrokerMetadata,
         name: &str,
         progress: &ConsumerProgress,
@@ -275,14 +274,14 @@ impl TargetBroker {
                 queue_id,
                 commit_offset: queues.get(&queue_id).map_or(0, |queue| queue.min_offset),
             };
-            servers.ask(addr, &header).await?;
+            servers.broker(addr, &header).await?;
         }
         Ok(())
     }
 }
 
 pub(crate) struct DrainPlan<'a> {
-    servers: DrainClient<'a>,
+    servers: &'a ClusterClient,
     options: &'a DrainOptions,
     source: &'a BrokerMetadata,
     targets: Vec<TargetBroker>,
@@ -310,7 +309,7 @@ pub(crate) struct DrainPlan<'a> {
 impl<'a> DrainPlan<'a> {
     /// Changes nothing.
     pub(crate) async fn make(
-        (servers, options): (DrainClient<'a>, &'a DrainOptions),
+        (servers, options): (&'a ClusterClient, &'a DrainOptions),
         (registry, source): (&BrokerRegistry, &'a BrokerMetadata),
         readers: &mut ConsumerGroups,
         record: &DrainRecord,
@@ -326,11 +325,8 @@ impl<'a> DrainPlan<'a> {
         }
         let named = targets.iter().position(|it| Some(&it.broker.name) == options.to.as_ref());
         let mut order_lists = BTreeMap::new();
-        for addr in servers.name_servers() {
-            let header = GetKvListByNamespace { namespace: ORDER_TOPIC_CONFIG.into() };
-            let lists = servers.json::<KvTable>(addr, &header).await;
-            order_lists
-                .extend(unless(ResponseCode::QueryNotFound, lists)?.unwrap_or_default().table);
+        for addr in servers.name_servers()? {
+            order_lists.extend(servers.values_at(addr, ORDER_TOPIC_CONFIG).await?);
         }
         let mut plan = Self {
             servers,
@@ -534,7 +530,7 @@ impl<'a> DrainPlan<'a> {
             writers.sort();
         }
         let is_atomic = writers.len() > 1
-            && servers.new_name_servers().await?.len() == servers.name_servers().len();
+            && servers.new_name_servers().await?.len() == servers.name_servers()?.len();
         let layout =
             QueueLayout { broker: &source.name, writers, listed, has_message_groups, is_atomic };
         let (mut reasons, broadcast) =
@@ -771,7 +767,7 @@ impl<'a> DrainPlan<'a> {
 
 /// The masters that can take over: those of the same cluster, and the named successor.
 async fn targets(
-    servers: DrainClient<'_>,
+    servers: &ClusterClient,
     options: &DrainOptions,
     registry: &BrokerRegistry,
     source: &BrokerMetadata,
@@ -785,7 +781,7 @@ async fn targets(
         if !is_named && (registered.cluster != source.cluster || !registered.has_master()) {
             continue;
         }
-        let broker = servers.broker(registry, name).await?;
+        let broker = servers.master(registry, name).await?;
         if broker.markers().next().is_some()
             && let Some((record, _)) = DrainRecord::load(servers, &broker).await?
             && record.stage != DrainStage::Drained

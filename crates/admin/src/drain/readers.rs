@@ -5,20 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use skua_protocol::ResponseCode;
 use skua_protocol::body::{
     ConsumeType, ConsumerConnection, ConsumerOffsets, ConsumerRunningInfo, ConsumerStatus,
-    MessageModel, MessageQueue, TopicConfig, TopicOffset, TopicStats,
+    MessageModel, MessageQueue, TopicConfig, TopicOffset,
 };
 use skua_protocol::names::split_topic_and_group;
 use skua_protocol::names::{self, LITE_PREFIX, LMQ_PREFIX, MESSAGE_TYPE};
 use skua_protocol::request::{
     GetAllConsumerOffset, GetConsumerConnectionList, GetConsumerRunningInfo, GetMaxOffset,
-    GetMaxOffsetResponse, GetMinOffset, GetMinOffsetResponse, GetTopicStatsInfo,
-    InvokeBrokerToGetConsumerStatus,
+    GetMaxOffsetResponse, GetMinOffset, GetMinOffsetResponse, InvokeBrokerToGetConsumerStatus,
 };
 
 use super::DrainOptions;
-use super::servers::{BrokerMetadata, DrainClient, each, unless};
+use super::servers::BrokerMetadata;
 use super::wait::{BlockerKind, DrainBlocker, IgnoredBacklog};
-use crate::client;
+use crate::client::{self, ClusterClient, each, unless};
 use crate::failure::AdminError;
 use crate::offsets::between;
 use crate::table::counted;
@@ -45,10 +44,10 @@ pub(crate) fn messages_from(offsets: &OffsetsByQueue, queues: &QueueRanges) -> i
 
 /// The committed offsets of all groups at a broker.
 pub(crate) async fn committed(
-    servers: DrainClient<'_>,
+    servers: &ClusterClient,
     addr: &str,
 ) -> Result<OffsetTable, AdminError> {
-    let all: ConsumerOffsets = servers.json(addr, &GetAllConsumerOffset {}).await?;
+    let all: ConsumerOffsets = servers.broker_json(addr, &GetAllConsumerOffset {}).await?;
     let light = all.lmq_offset_table.into_iter().map(|(key, offset)| (key, [(0, offset)].into()));
     let mut table = OffsetTable::new();
     for (key, offsets) in all.offset_table.into_iter().chain(light) {
@@ -61,12 +60,12 @@ pub(crate) async fn committed(
 
 /// The queues that a topic has now, and those with the `further` ids.
 pub(crate) async fn queues(
-    servers: DrainClient<'_>,
+    servers: &ClusterClient,
     addr: &str,
     topic: &str,
     further: impl IntoIterator<Item = i32>,
 ) -> Result<QueueRanges, AdminError> {
-    let stats = servers.json::<TopicStats>(addr, &GetTopicStatsInfo { topic: topic.into() }).await;
+    let stats = servers.topic_stats(addr, topic).await;
     let stats = unless(ResponseCode::TopicNotExist, stats)?.unwrap_or_default();
     let mut queues: QueueRanges =
         stats.offset_table.into_iter().map(|(queue, ends)| (queue.queue_id, ends)).collect();
@@ -76,8 +75,8 @@ pub(crate) async fn queues(
         }
         let min = GetMinOffset { topic: topic.into(), queue_id };
         let max = GetMaxOffset { topic: topic.into(), queue_id, committed: None };
-        let min: GetMinOffsetResponse = servers.ask(addr, &min).await?.header()?;
-        let max: GetMaxOffsetResponse = servers.ask(addr, &max).await?.header()?;
+        let min: GetMinOffsetResponse = servers.broker(addr, &min).await?.header()?;
+        let max: GetMaxOffsetResponse = servers.broker(addr, &max).await?.header()?;
         let (min_offset, max_offset) = (min.offset.max(0), max.offset);
         queues.insert(queue_id, TopicOffset { last_update_timestamp: 0, max_offset, min_offset });
     }
@@ -86,14 +85,14 @@ pub(crate) async fn queues(
 
 /// The state of one consumer, if it answers.
 async fn running_info(
-    servers: DrainClient<'_>,
+    servers: &ClusterClient,
     broker: &BrokerMetadata,
     group: &str,
     client: &str,
 ) -> Option<ConsumerRunningInfo> {
     let (consumer_group, client_id) = (group.into(), client.into());
     let header = GetConsumerRunningInfo { consumer_group, client_id, jstack_enable: false };
-    servers.json(&broker.addr, &header).await.ok()
+    servers.broker_json(&broker.addr, &header).await.ok()
 }
 
 /// The groups of one broker name. It forgets no subscription, because a consumer may be restarting.
@@ -120,13 +119,13 @@ impl ConsumerGroups {
     /// Asks which consumers are connected. This takes one request for each group.
     pub(crate) async fn refresh(
         &mut self,
-        servers: DrainClient<'_>,
+        servers: &ClusterClient,
         broker: &BrokerMetadata,
     ) -> Result<(), AdminError> {
         let asked = broker.own_groups().map(async |group| {
             let name = &group.group_name;
             let header = GetConsumerConnectionList { consumer_group: name.as_str().into() };
-            let answer = servers.json::<ConsumerConnection>(&broker.addr, &header).await;
+            let answer = servers.broker_json::<ConsumerConnection>(&broker.addr, &header).await;
             Ok(unless(ResponseCode::ConsumerNotOnline, answer)?.map(|it| (name.clone(), it)))
         });
         let connected: BTreeMap<_, _> = each(asked).await?.into_iter().flatten().collect();
@@ -149,7 +148,7 @@ impl ConsumerGroups {
     /// Asks one consumer of each group whether it consumes in order. Returns the groups that do not tell.
     pub(crate) async fn ask_order(
         &mut self,
-        servers: DrainClient<'_>,
+        servers: &ClusterClient,
         broker: &BrokerMetadata,
     ) -> Vec<String> {
         let pushed = self.connected.iter().filter(|(group, consumers)| {
@@ -178,7 +177,7 @@ impl ConsumerGroups {
     }
 
     /// Asks each broadcast consumer for its queues. It lists a queue when it has chosen its first offset.
-    pub(crate) async fn ask_queues(&mut self, servers: DrainClient<'_>, broker: &BrokerMetadata) {
+    pub(crate) async fn ask_queues(&mut self, servers: &ClusterClient, broker: &BrokerMetadata) {
         let mut clients = BTreeSet::new();
         for ((_, group), of_group) in &self.broadcast {
             clients.extend(of_group.keys().map(|client| (group.clone(), client.clone())));
@@ -207,7 +206,7 @@ impl ConsumerGroups {
 
     pub(crate) async fn progress(
         &mut self,
-        servers: DrainClient<'_>,
+        servers: &ClusterClient,
         broker: &BrokerMetadata,
     ) -> Result<ConsumerProgress, AdminError> {
         let mut groups = committed(servers, &broker.addr).await?;
@@ -226,7 +225,7 @@ impl ConsumerGroups {
                 client_addr: None,
             };
             // A client that does not answer keeps its earlier offsets, so its messages still wait.
-            let status = servers.json::<ConsumerStatus>(&broker.addr, &header).await;
+            let status = servers.broker_json::<ConsumerStatus>(&broker.addr, &header).await;
             for (client, offsets) in status.unwrap_or_default().consumer_table {
                 let here = offsets.0.iter().filter(|(queue, _)| queue.broker_name == broker.name);
                 let here = here.map(|(queue, offset)| (queue.queue_id, *offset));
@@ -310,7 +309,7 @@ impl ConsumerProgress {
     /// The queues of a topic, with those that it had when a group last read it.
     pub(crate) async fn queues(
         &self,
-        servers: DrainClient<'_>,
+        servers: &ClusterClient,
         addr: &str,
         topic: &str,
         at_least: i32,
@@ -323,7 +322,7 @@ impl ConsumerProgress {
     /// The queues of a topic and of its lite topics, by name.
     pub(crate) async fn all_queues(
         &self,
-        servers: DrainClient<'_>,
+        servers: &ClusterClient,
         addr: &str,
         topic: &str,
     ) -> Result<BTreeMap<String, QueueRanges>, AdminError> {

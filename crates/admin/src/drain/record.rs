@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use skua_protocol::body::{PERM_INHERIT, PERM_READ, PERM_WRITE};
+use skua_protocol::json;
 use skua_protocol::names::{DRAIN_GROUP_PREFIX, SKUA_NAMESPACE};
-use skua_protocol::request::{DeleteKvConfig, GetKvConfig, GetKvConfigResponse};
-use skua_protocol::{ResponseCode, json};
 
-use super::servers::{BrokerMetadata, DrainClient, unless};
+use super::servers::BrokerMetadata;
+use crate::client::ClusterClient;
 use crate::failure::AdminError;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -109,27 +109,16 @@ impl DrainRecord {
 
     /// The newest record for this broker name, and whether all name servers have it.
     pub(crate) async fn load(
-        servers: DrainClient<'_>,
+        servers: &ClusterClient,
         broker: &BrokerMetadata,
     ) -> Result<Option<(Self, bool)>, AdminError> {
-        let header = GetKvConfig { namespace: SKUA_NAMESPACE.into(), key: key(broker).into() };
-        let mut records: Vec<Self> = Vec::new();
-        for addr in servers.name_servers() {
-            let answer = unless(ResponseCode::QueryNotFound, servers.ask(addr, &header).await)?;
-            let Some(answer) = answer else { continue };
-            let value = answer.header::<GetKvConfigResponse>()?.value.unwrap_or_default();
-            records.push(json::from_trusted(value.as_bytes()).map_err(|cause| {
-                AdminError::other(format!(
-                    "the record of the drain at {addr} cannot be read: {cause}. Remove it with \
-                     `mqadmin deleteKvConfig -s {SKUA_NAMESPACE} -k {}`",
-                    header.key
-                ))
-            })?);
-        }
+        let (key, count) = (key(broker), servers.name_servers()?.len());
+        let records: Vec<Self> =
+            servers.records(SKUA_NAMESPACE, &key, "the record of the drain").await?;
         let newest = records.iter().max_by_key(|record| record.revision);
         Ok(newest.map(|newest| {
             let copies = records.iter().filter(|record| *record == newest).count();
-            (newest.clone(), copies == servers.name_servers().len())
+            (newest.clone(), copies == count)
         }))
     }
 
@@ -137,7 +126,7 @@ impl DrainRecord {
     /// broker, because a round can take longer than a whole undo.
     pub(crate) async fn check(
         &self,
-        servers: DrainClient<'_>,
+        servers: &ClusterClient,
         broker: &BrokerMetadata,
     ) -> Result<(), AdminError> {
         let stored = Self::load(servers, broker).await?;
@@ -156,7 +145,7 @@ impl DrainRecord {
     /// Saves a change. The record stays as it was if that fails.
     pub(crate) async fn update(
         &mut self,
-        servers: DrainClient<'_>,
+        servers: &ClusterClient,
         broker: &BrokerMetadata,
         change: impl FnOnce(&mut Self),
     ) -> Result<(), AdminError> {
@@ -172,7 +161,7 @@ impl DrainRecord {
     /// Call this before the change that the record describes.
     pub(crate) async fn save(
         &mut self,
-        servers: DrainClient<'_>,
+        servers: &ClusterClient,
         broker: &BrokerMetadata,
     ) -> Result<(), AdminError> {
         self.check(servers, broker).await?;
@@ -181,13 +170,9 @@ impl DrainRecord {
     }
 
     pub(crate) async fn delete(
-        servers: DrainClient<'_>,
+        servers: &ClusterClient,
         broker: &BrokerMetadata,
     ) -> Result<(), AdminError> {
-        let header = DeleteKvConfig { namespace: SKUA_NAMESPACE.into(), key: key(broker).into() };
-        for addr in servers.name_servers() {
-            servers.ask(addr, &header).await?;
-        }
-        Ok(())
+        servers.remove_value(SKUA_NAMESPACE, &key(broker)).await
     }
 }

@@ -8,18 +8,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use skua_protocol::body::{BrokerMemberGroupResponse, KnownBrokers, RaftMember, RaftStatus};
+use skua_protocol::body::{BrokerMemberGroupResponse, RaftMember, RaftStatus};
 use skua_protocol::names::SKUA_NAMESPACE;
-use skua_protocol::request::{
-    ForgetBroker, GetBrokerMemberGroup, GetKnownBrokers, GetKvConfig, GetKvConfigResponse,
-    HandOver, RaftControl,
-};
-use skua_protocol::{Millis, ResponseCode, json};
+use skua_protocol::request::{GetBrokerMemberGroup, HandOver, RaftControl};
+use skua_protocol::{Millis, json};
 
 use super::plan::{self, listed};
-use super::servers::{BrokerMetadata, DrainClient, DrainRuntime, unless};
+use super::servers::BrokerMetadata;
 use super::users::BrokerUsers;
-use super::{BrokerDrain, DrainOptions, DrainStatus, POLL_INTERVAL_MS_MIN};
+use super::{BrokerDrain, DrainOptions, DrainStatus, POLL_INTERVAL_MS_MIN, duration};
+use crate::client::ClusterClient;
 use crate::failure::AdminError;
 use crate::table::counted;
 
@@ -56,7 +54,7 @@ pub enum ScaleProgress<'a> {
 }
 
 pub struct ClusterScaler<'a> {
-    servers: DrainClient<'a>,
+    servers: &'a ClusterClient,
     cluster: &'a str,
     layout: &'a ClusterLayout,
     /// The options of each drain. Their time limit is that of the whole command.
@@ -71,12 +69,12 @@ fn host_of(addr: &str) -> &str {
 
 impl<'a> ClusterScaler<'a> {
     pub fn new(
-        runtime: &'a dyn DrainRuntime,
+        servers: &'a ClusterClient,
         (cluster, layout): (&'a str, &'a ClusterLayout),
         options: &'a DrainOptions,
         report: &'a dyn Fn(ScaleProgress<'_>),
     ) -> Self {
-        let (servers, start) = (DrainClient(runtime), runtime.monotonic());
+        let start = servers.monotonic();
         Self { servers, cluster, layout, options, start, report }
     }
 
@@ -114,7 +112,7 @@ impl<'a> ClusterScaler<'a> {
                 continue;
             }
             let options = self.drain_options(&name, false);
-            let mut drain = BrokerDrain::new(self.servers.0, &options);
+            let mut drain = BrokerDrain::new(self.servers, &options);
             let must_stay =
                 |it: AdminError| AdminError::other(format!("{name} must stay: {}", it.plain()));
             drain.preview().await.map_err(must_stay)?.notes.iter().for_each(|it| self.tell(it));
@@ -170,7 +168,7 @@ impl<'a> ClusterScaler<'a> {
     }
 
     fn time_left_ms(&self) -> Option<i64> {
-        self.options.limit_ms.map(|limit| limit - self.servers.0.monotonic().since(self.start))
+        self.options.limit_ms.map(|limit| limit - self.servers.monotonic().since(self.start))
     }
 
     fn drain_options(&self, broker: &str, is_undo: bool) -> DrainOptions {
@@ -197,7 +195,7 @@ impl<'a> ClusterScaler<'a> {
                 self.tell(&format!("Waiting: {failure}."));
                 told = failure;
             }
-            self.servers.0.sleep(POLL_INTERVAL_MS_MIN).await;
+            self.servers.sleep(duration(POLL_INTERVAL_MS_MIN)).await;
         }
     }
 
@@ -207,20 +205,8 @@ impl<'a> ClusterScaler<'a> {
 
     /// The newest record of all name servers.
     async fn load(&self) -> Result<ScaleRecord, AdminError> {
-        let header = GetKvConfig { namespace: SKUA_NAMESPACE.into(), key: self.key().into() };
-        let mut records = Vec::new();
-        for addr in self.servers.name_servers() {
-            let answer = self.servers.ask(addr, &header).await;
-            let Some(answer) = unless(ResponseCode::QueryNotFound, answer)? else { continue };
-            let value = answer.header::<GetKvConfigResponse>()?.value.unwrap_or_default();
-            records.push(json::from_trusted::<ScaleRecord>(value.as_bytes()).map_err(|cause| {
-                AdminError::other(format!(
-                    "the record at {addr} cannot be read: {cause}. Remove it with `mqadmin \
-                     deleteKvConfig -s {SKUA_NAMESPACE} -k {}`",
-                    header.key
-                ))
-            })?);
-        }
+        let records: Vec<ScaleRecord> =
+            self.servers.records(SKUA_NAMESPACE, &self.key(), "the record").await?;
         Ok(records.into_iter().max_by_key(|record| record.revision).unwrap_or_default())
     }
 
@@ -241,12 +227,12 @@ impl<'a> ClusterScaler<'a> {
     }
 
     async fn broker(&self, name: &str) -> Result<BrokerMetadata, AdminError> {
-        self.servers.broker(&self.servers.registry().await?, name).await
+        self.servers.master(&self.servers.registry().await?, name).await
     }
 
     async fn undo_drain(&self, name: &str) -> Result<(), AdminError> {
         let options = self.drain_options(name, true);
-        let mut undo = BrokerDrain::new(self.servers.0, &options);
+        let mut undo = BrokerDrain::new(self.servers, &options);
         if !undo.preview().await?.done {
             let done =
                 undo.run(|status| (self.report)(ScaleProgress::Drain { broker: name, status }));
@@ -311,7 +297,7 @@ impl<'a> ClusterScaler<'a> {
             "{master} is the master of {name}. Clients get {} s to move.",
             ms / 1000
         ));
-        self.servers.0.sleep(ms).await;
+        self.servers.sleep(duration(ms)).await;
     }
 
     /// New members are only announced. The leader gives them their vote when they have the log.
@@ -323,7 +309,7 @@ impl<'a> ClusterScaler<'a> {
         let ask = async |addr: &str, action: &str, id: Option<usize>, address: Option<String>| {
             let (id, address) = (id.map(|id| id as i64), address.map(Into::into));
             let header = RaftControl { action: action.into(), id, address };
-            self.servers.json::<RaftStatus>(addr, &header).await
+            self.servers.broker_json::<RaftStatus>(addr, &header).await
         };
         let (name, mut master) = (&broker.name, broker.addr.clone());
         let status = ask(&master, "status", None, None).await?;
@@ -373,14 +359,13 @@ impl<'a> ClusterScaler<'a> {
         }
         let (cluster_name, broker_name) = (self.cluster.into(), broker.name.as_str().into());
         let header = GetBrokerMemberGroup { cluster_name, broker_name };
-        let group: BrokerMemberGroupResponse =
-            self.servers.json(&self.servers.name_servers()[0], &header).await?;
+        let group: BrokerMemberGroupResponse = self.servers.namesrv(&header).await?.json()?;
         let mut failure =
             AdminError::other(format!("no broker of {} is at these hosts", broker.name));
         for (id, addr) in group.broker_member_group.broker_addrs.iter().filter(|it| stays(it.1)) {
             let slave_address = addr.as_str().into();
             let header = HandOver { broker_id: *id, slave_address, ..HandOver::default() };
-            match self.servers.ask(&broker.addr, &header).await {
+            match self.servers.broker(&broker.addr, &header).await {
                 Ok(_) => {
                     self.wait_for_clients(&broker.name, addr).await;
                     return Ok(());
@@ -400,15 +385,10 @@ impl<'a> ClusterScaler<'a> {
             return Err(AdminError::other(format!("the former member {addr} still runs")));
         }
         for server in self.servers.new_name_servers().await? {
-            let known = self.servers.json::<KnownBrokers>(server, &GetKnownBrokers {}).await;
-            let lost =
-                unless(ResponseCode::RequestCodeNotSupported, known)?.unwrap_or_default().lost;
+            let lost = self.servers.known_brokers(server).await?.unwrap_or_default().lost;
             let of_name = lost.iter().filter(|it| it.broker_name == name && !it.address.is_empty());
             for addr in BTreeSet::from_iter(of_name.map(|it| &it.address).filter(is_former)) {
-                let address = Some(addr.as_str().into());
-                self.servers
-                    .ask(server, &ForgetBroker { broker_name: name.into(), address })
-                    .await?;
+                self.servers.forget_broker(server, name, Some(addr)).await?;
             }
         }
         Ok(())

@@ -16,8 +16,9 @@ use skua_protocol::request::{
 use skua_protocol::{Command, Millis};
 
 use super::readers;
-use super::servers::{BrokerMetadata, DrainClient};
+use super::servers::BrokerMetadata;
 use super::wait::{BlockerKind, DrainBlocker};
+use crate::client::ClusterClient;
 use crate::failure::{AdminError, ServerRole};
 use crate::survey::wall_clock;
 use crate::table::counted;
@@ -46,7 +47,7 @@ impl QueueCursor {
     /// Visits some of the new messages of `queue`. Returns the number of those that are left.
     async fn read(
         &mut self,
-        servers: DrainClient<'_>,
+        servers: &ClusterClient,
         broker: &BrokerMetadata,
         (topic, queue): (&str, &TopicOffset),
         mut visit: impl FnMut(&Message),
@@ -89,7 +90,7 @@ impl QueueCursor {
 }
 
 async fn only_queue(
-    servers: DrainClient<'_>,
+    servers: &ClusterClient,
     broker: &BrokerMetadata,
     topic: &str,
 ) -> Result<TopicOffset, AdminError> {
@@ -108,7 +109,7 @@ pub(crate) struct TimerState {
 impl TimerState {
     /// `None` for a broker without a timer.
     pub(crate) async fn read(
-        servers: DrainClient<'_>,
+        servers: &ClusterClient,
         broker: &BrokerMetadata,
     ) -> Result<Option<Self>, AdminError> {
         if !broker.is_on("timerWheelEnable") {
@@ -117,7 +118,7 @@ impl TimerState {
         let addr = &*broker.addr;
         let unknown = |what| AdminError::other(format!("{addr} does not tell {what}"));
         // The checkpoint has the time of the next slot, a position in a file, and the queue offset.
-        let checkpoint = servers.ask(addr, &GetTimerCheckPoint {}).await?.command.body;
+        let checkpoint = servers.broker(addr, &GetTimerCheckPoint {}).await?.command.body;
         let number = |at: usize| Some(i64::from_be_bytes(*checkpoint.get(at..)?.first_chunk()?));
         let (read_time, offset) =
             number(0).zip(number(16)).ok_or_else(|| unknown("the progress of its timer"))?;
@@ -152,7 +153,7 @@ impl TimerScan {
     /// message has got a message since then.
     async fn is_late(
         &self,
-        servers: DrainClient<'_>,
+        servers: &ClusterClient,
         broker: &BrokerMetadata,
         until: &(Millis, String),
     ) -> Result<bool, AdminError> {
@@ -168,7 +169,7 @@ impl TimerScan {
 
     pub(crate) async fn read(
         &mut self,
-        servers: DrainClient<'_>,
+        servers: &ClusterClient,
         broker: &BrokerMetadata,
         state: &TimerState,
     ) -> Result<Vec<DrainBlocker>, AdminError> {
@@ -258,7 +259,7 @@ impl RocksDbTransactions {
     /// Reads the op messages. They are the progress of the half messages.
     pub(crate) async fn read_ends(
         &mut self,
-        servers: DrainClient<'_>,
+        servers: &ClusterClient,
         broker: &BrokerMetadata,
     ) -> Result<(), AdminError> {
         if !broker.is_on("transRocksDBEnable") {
@@ -281,7 +282,7 @@ impl RocksDbTransactions {
     /// Reads the half messages, after [`read_ends`](Self::read_ends).
     pub(crate) async fn read_open(
         &mut self,
-        servers: DrainClient<'_>,
+        servers: &ClusterClient,
         broker: &BrokerMetadata,
     ) -> Result<Option<DrainBlocker>, AdminError> {
         if !broker.is_on("transRocksDBEnable") {

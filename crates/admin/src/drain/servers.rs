@@ -2,51 +2,27 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
-use futures_util::future::LocalBoxFuture;
-use futures_util::{StreamExt, TryStreamExt, stream};
-use serde::de::DeserializeOwned;
 use skua_protocol::body::{
-    ClusterInfo, KvTable, PERM_READ, PERM_WRITE, QueueData, RouteData, SubscriptionGroupConfig,
+    PERM_READ, PERM_WRITE, QueueData, RouteData, SubscriptionGroupConfig,
     SubscriptionGroupConfigList, SubscriptionGroupTable, TopicConfig, TopicConfigList,
     TopicConfigSerializeWrapper, TopicList,
 };
 use skua_protocol::names::{self, MASTER_ID, SystemTopics};
 use skua_protocol::request::{
-    GetAllSubscriptionGroupConfig, GetAllTopicConfig, GetBrokerClusterInfo, GetBrokerConfig,
-    GetBrokerRuntimeInfo, GetRouteInfoByTopic, GetSystemTopicListFromBroker, PutKvConfig,
-    RegisterTopicInNamesrv, Request, UpdateAndCreateSubscriptionGroup,
+    GetSystemTopicListFromBroker, Request, UpdateAndCreateSubscriptionGroup,
     UpdateAndCreateSubscriptionGroupList, UpdateAndCreateTopicList,
 };
-use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
+use skua_protocol::{ResponseCode, json};
 
-use crate::client::{CONCURRENT_REQUESTS_MAX, ServerResponse, topic_request};
-use crate::failure::{AdminError, ServerRole};
+use crate::client::{ClusterClient, ServerResponse, unless};
+use crate::failure::AdminError;
 
 pub(crate) const PERM_READ_WRITE: i32 = PERM_READ | PERM_WRITE;
 /// Maximum number of topics or groups in one request. A broker registers once for each request.
 pub(crate) const BATCH_SIZE: usize = 200;
 
-/// The network and the clocks of a drain. The command has real ones, and the simulation its own.
-pub trait DrainRuntime {
-    fn name_servers(&self) -> &[String];
-    /// Sends a request. The answer may be a refusal.
-    fn call<'a>(
-        &'a self,
-        addr: &'a str,
-        request: Command,
-    ) -> LocalBoxFuture<'a, Result<Command, AdminError>>;
-    fn sleep(&self, ms: i64) -> LocalBoxFuture<'_, ()>;
-    fn now(&self) -> Millis;
-    /// A clock that never jumps.
-    fn monotonic(&self) -> Millis;
-}
-
 /// Keys with their values: a broker's configuration or its runtime information.
 pub(crate) type KeyValues = BTreeMap<String, String>;
-
-#[derive(Clone, Copy)]
-pub(crate) struct DrainClient<'a>(pub &'a dyn DrainRuntime);
 
 /// The broker names that any name server lists.
 pub(crate) type BrokerRegistry = BTreeMap<String, RegisteredBroker>;
@@ -172,74 +148,12 @@ pub(crate) fn queues_in<'a>(route: &'a RouteData, broker: &str) -> Option<&'a Qu
     route.queue_datas.iter().find(|queues| queues.broker_name == broker)
 }
 
-/// Runs [`CONCURRENT_REQUESTS_MAX`] calls at a time, and stops at the first failure.
-pub(crate) async fn each<T, F>(work: impl IntoIterator<Item = F>) -> Result<Vec<T>, AdminError>
-where
-    F: Future<Output = Result<T, AdminError>>,
-{
-    stream::iter(work).buffered(CONCURRENT_REQUESTS_MAX).try_collect().await
-}
-
-/// Turns a refusal with this code into `None`.
-pub(crate) fn unless<T>(
-    code: ResponseCode,
-    result: Result<T, AdminError>,
-) -> Result<Option<T>, AdminError> {
-    match result {
-        Err(failure) if failure.is_code(code) => Ok(None),
-        result => result.map(Some),
-    }
-}
-
-impl<'a> DrainClient<'a> {
-    pub(crate) fn name_servers(self) -> &'a [String] {
-        self.0.name_servers()
-    }
-
-    /// Sends a request. The answer may be a refusal.
-    pub(crate) async fn call(
-        self,
-        addr: &str,
-        request: Command,
-    ) -> Result<ServerResponse, AdminError> {
-        let code = RequestCode::from_i32(request.code).unwrap_or(RequestCode::GetBrokerClusterInfo);
-        let command = self.0.call(addr, request).await?;
-        Ok(ServerResponse { addr: addr.to_owned(), request: code, command })
-    }
-
-    /// Sends a request with a body. A refusal is an error.
-    pub(crate) async fn send(
-        self,
-        addr: &str,
-        header: &impl Request,
-        body: impl Into<Bytes>,
-    ) -> Result<ServerResponse, AdminError> {
-        let is_name_server = self.name_servers().iter().any(|it| it == addr);
-        let role = if is_name_server { ServerRole::NameServer } else { ServerRole::Broker };
-        self.call(addr, Command::request(header).with_body(body)).await?.accepted(role)
-    }
-
-    pub(crate) async fn ask(
-        self,
-        addr: &str,
-        header: &impl Request,
-    ) -> Result<ServerResponse, AdminError> {
-        self.send(addr, header, Bytes::new()).await
-    }
-
-    pub(crate) async fn json<T: DeserializeOwned>(
-        self,
-        addr: &str,
-        header: &impl Request,
-    ) -> Result<T, AdminError> {
-        self.ask(addr, header).await?.json()
-    }
-
+impl ClusterClient {
     /// Fails if a name server does not answer, because its clients may have any route.
-    pub(crate) async fn registry(self) -> Result<BrokerRegistry, AdminError> {
+    pub(crate) async fn registry(&self) -> Result<BrokerRegistry, AdminError> {
         let mut registry = BrokerRegistry::new();
-        for server in self.name_servers() {
-            let info: ClusterInfo = self.json(server, &GetBrokerClusterInfo {}).await?;
+        for server in self.name_servers()? {
+            let info = self.info_at(server).await?;
             for (name, data) in info.broker_addr_table {
                 let broker = registry.entry(name).or_default();
                 let master = data.broker_addrs.get(&MASTER_ID);
@@ -252,8 +166,8 @@ impl<'a> DrainClient<'a> {
     }
 
     /// Fails unless all name servers name the same master.
-    pub(crate) async fn broker(
-        self,
+    pub(crate) async fn master(
+        &self,
         registry: &BrokerRegistry,
         name: &str,
     ) -> Result<BrokerMetadata, AdminError> {
@@ -263,7 +177,7 @@ impl<'a> DrainClient<'a> {
                 "broker {name} is not registered (known: {known})"
             )));
         };
-        let lacking = self.name_servers().iter().find(|server| !masters.contains_key(*server));
+        let lacking = self.name_servers()?.iter().find(|server| !masters.contains_key(*server));
         if let Some(server) = lacking {
             return Err(AdminError::other(format!(
                 "name server {server} knows no master of {name}"
@@ -275,11 +189,11 @@ impl<'a> DrainClient<'a> {
                 "the name servers know several masters of {name}"
             )));
         };
-        let (runtime, config) = (self.runtime(addr).await?, self.config(addr).await?);
+        let (runtime, config) = (self.runtime(addr).await?, self.broker_config(addr).await?);
         if !is_master(&runtime, &config) {
             return Err(AdminError::other(format!("{addr} does not work as master of {name}")));
         }
-        let listed: TopicList = self.json(addr, &GetSystemTopicListFromBroker {}).await?;
+        let listed: TopicList = self.broker_json(addr, &GetSystemTopicListFromBroker {}).await?;
         Ok(BrokerMetadata {
             name: name.to_owned(),
             cluster: cluster.clone(),
@@ -288,77 +202,15 @@ impl<'a> DrainClient<'a> {
             config,
             runtime,
             topics: self.topics(addr).await?,
-            groups: self.json(addr, &GetAllSubscriptionGroupConfig::default()).await?,
+            groups: self.groups(addr).await?,
             system_topics: SystemTopics::new(cluster, name, None),
             listed_system_topics: listed.topic_list,
         })
     }
 
-    pub(crate) async fn topics(
-        self,
-        addr: &str,
-    ) -> Result<TopicConfigSerializeWrapper, AdminError> {
-        self.json(addr, &GetAllTopicConfig::default()).await
-    }
-
-    pub(crate) async fn runtime(self, addr: &str) -> Result<KeyValues, AdminError> {
-        Ok(self.json::<KvTable>(addr, &GetBrokerRuntimeInfo {}).await?.table)
-    }
-
-    pub(crate) async fn config(self, addr: &str) -> Result<KeyValues, AdminError> {
-        Ok(self.ask(addr, &GetBrokerConfig {}).await?.properties())
-    }
-
-    /// The route of a topic at each name server. It is empty where the topic is unknown.
-    pub(crate) async fn routes(self, topic: &str) -> Result<Vec<RouteData>, AdminError> {
-        let header =
-            GetRouteInfoByTopic { topic: topic.into(), accept_standard_json_only: Some(true) };
-        let mut routes = Vec::new();
-        for server in self.name_servers() {
-            let route = unless(ResponseCode::TopicNotExist, self.json(server, &header).await)?;
-            routes.push(route.unwrap_or_default());
-        }
-        Ok(routes)
-    }
-
-    /// The name servers that run Skua, or RocketMQ from 5.1.4 on. Only they can
-    /// [set a route](Self::set_route). RocketMQ 4 does not even answer a request that it lacks.
-    pub(crate) async fn new_name_servers(self) -> Result<Vec<&'a str>, AdminError> {
-        const VERSION_V5_1_4: i32 = 441;
-        let mut new = Vec::new();
-        for server in self.name_servers() {
-            let version = self.ask(server, &GetBrokerClusterInfo {}).await?.command.version;
-            new.extend((version >= VERSION_V5_1_4).then_some(&**server));
-        }
-        Ok(new)
-    }
-
-    /// Replaces the queues of several brokers in a route, in one step at each of these name servers.
-    pub(crate) async fn set_route(
-        self,
-        name_servers: &[&str],
-        topic: &str,
-        queues: Vec<QueueData>,
-    ) -> Result<(), AdminError> {
-        let header = RegisterTopicInNamesrv { topic: topic.into() };
-        let body = Bytes::from(json::to_vec(&RouteData { queue_datas: queues, ..<_>::default() }));
-        each(name_servers.iter().map(|addr| self.send(addr, &header, body.clone()))).await.map(drop)
-    }
-
-    pub(crate) async fn put_value(
-        self,
-        namespace: &str,
-        key: &str,
-        value: &str,
-    ) -> Result<(), AdminError> {
-        let header =
-            PutKvConfig { namespace: namespace.into(), key: key.into(), value: value.into() };
-        each(self.name_servers().iter().map(|server| self.ask(server, &header))).await.map(drop)
-    }
-
     /// Sends a request that not all versions have. Returns `None` if the broker lacks it.
     pub(crate) async fn send_if_known(
-        self,
+        &self,
         broker: &BrokerMetadata,
         header: &impl Request,
         body: Vec<u8>,
@@ -366,12 +218,15 @@ impl<'a> DrainClient<'a> {
         if broker.is_version_4() {
             return Ok(None);
         }
-        unless(ResponseCode::RequestCodeNotSupported, self.send(&broker.addr, header, body).await)
+        unless(
+            ResponseCode::RequestCodeNotSupported,
+            self.broker_with(&broker.addr, header, body).await,
+        )
     }
 
     /// Creates or changes topics. Their attributes are changes, such as `+name`.
     pub(crate) async fn put_topics(
-        self,
+        &self,
         broker: &BrokerMetadata,
         topics: &[TopicConfig],
     ) -> Result<(), AdminError> {
@@ -380,7 +235,7 @@ impl<'a> DrainClient<'a> {
 
     /// Like [`put_topics`](Self::put_topics), but Skua does not create a topic again that was just deleted.
     pub(crate) async fn change_topics(
-        self,
+        &self,
         broker: &BrokerMetadata,
         topics: &[TopicConfig],
     ) -> Result<(), AdminError> {
@@ -389,7 +244,7 @@ impl<'a> DrainClient<'a> {
     }
 
     async fn send_topics(
-        self,
+        &self,
         broker: &BrokerMetadata,
         header: UpdateAndCreateTopicList,
         topics: &[TopicConfig],
@@ -398,7 +253,7 @@ impl<'a> DrainClient<'a> {
             let body = json::to_vec(&TopicConfigList { topic_config_list: batch.to_vec() });
             if self.send_if_known(broker, &header, body).await?.is_none() {
                 for topic in batch {
-                    self.ask(&broker.addr, &topic_request(topic)).await?;
+                    self.put_topic(&broker.addr, topic).await?;
                 }
             }
         }
@@ -407,7 +262,7 @@ impl<'a> DrainClient<'a> {
 
     /// Creates or changes groups. Their attributes are changes, such as `+name`.
     pub(crate) async fn put_groups(
-        self,
+        &self,
         broker: &BrokerMetadata,
         groups: &[SubscriptionGroupConfig],
     ) -> Result<(), AdminError> {
@@ -417,7 +272,7 @@ impl<'a> DrainClient<'a> {
             if self.send_if_known(broker, &header, json::to_vec(&list)).await?.is_none() {
                 for group in batch {
                     let header = UpdateAndCreateSubscriptionGroup {};
-                    self.send(&broker.addr, &header, json::to_vec(group)).await?;
+                    self.broker_with(&broker.addr, &header, json::to_vec(group)).await?;
                 }
             }
         }

@@ -10,7 +10,8 @@ use skua_protocol::request::{
     Request,
 };
 
-use super::servers::{BrokerMetadata, DrainClient};
+use super::servers::BrokerMetadata;
+use crate::client::ClusterClient;
 use crate::failure::AdminError;
 
 /// Users with their passwords, if the broker shows those. Never print this.
@@ -21,18 +22,18 @@ pub(crate) struct BrokerUsers {
 }
 
 async fn list<T: DeserializeOwned>(
-    servers: DrainClient<'_>,
+    servers: &ClusterClient,
     addr: &str,
     header: &impl Request,
 ) -> Result<Vec<T>, AdminError> {
-    let answer = servers.ask(addr, header).await?;
+    let answer = servers.broker(addr, header).await?;
     if answer.command.body.is_empty() { Ok(Vec::new()) } else { answer.json() }
 }
 
 impl BrokerUsers {
     /// `None` if the broker has no table of users.
     pub(crate) async fn read(
-        servers: DrainClient<'_>,
+        servers: &ClusterClient,
         broker: &BrokerMetadata,
         addr: &str,
     ) -> Result<Option<Self>, AdminError> {
@@ -96,36 +97,36 @@ impl BrokerUsers {
     pub(crate) async fn delete_unless_in(
         &self,
         other: &Self,
-        servers: DrainClient<'_>,
+        servers: &ClusterClient,
         addr: &str,
     ) -> Result<(), AdminError> {
         let rules = BTreeMap::from_iter(other.rules.iter().map(|acl| (&acl.subject, acl)));
         for acl in self.rules.iter().filter(|acl| rules.get(&acl.subject) != Some(acl)) {
             let subject = acl.subject.as_deref().map(Into::into);
             servers
-                .ask(addr, &AuthDeleteAcl { subject, policy_type: None, resource: None })
+                .broker(addr, &AuthDeleteAcl { subject, policy_type: None, resource: None })
                 .await?;
         }
         let users = BTreeMap::from_iter(other.users.iter().map(|user| (&user.username, user)));
         for user in self.users.iter().filter(|user| users.get(&user.username) != Some(user)) {
             let username = user.username.as_deref().map(Into::into);
-            servers.ask(addr, &AuthDeleteUser { username }).await?;
+            servers.broker(addr, &AuthDeleteUser { username }).await?;
         }
         Ok(())
     }
 
     pub(crate) async fn create(
         &self,
-        servers: DrainClient<'_>,
+        servers: &ClusterClient,
         addr: &str,
     ) -> Result<(), AdminError> {
         for user in &self.users {
             let header = AuthCreateUser { username: user.username.as_deref().map(Into::into) };
-            servers.send(addr, &header, json::to_vec(user)).await?;
+            servers.broker_with(addr, &header, json::to_vec(user)).await?;
         }
         for acl in &self.rules {
             let header = AuthCreateAcl { subject: acl.subject.as_deref().map(Into::into) };
-            servers.send(addr, &header, json::to_vec(acl)).await?;
+            servers.broker_with(addr, &header, json::to_vec(acl)).await?;
         }
         Ok(())
     }

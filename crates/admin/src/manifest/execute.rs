@@ -15,7 +15,6 @@ use skua_protocol::request::{
 use super::plan::{ApplyPlan, RouteDeletion};
 use super::state::ClusterState;
 use crate::client::{self, CONCURRENT_REQUESTS_MAX, ClusterClient};
-use crate::commands::kv;
 use crate::failure::AdminError;
 use crate::table::number;
 use crate::topics;
@@ -85,8 +84,10 @@ impl<'a> PlanExecutor<'a> {
         let (removed, written): (Vec<_>, Vec<_>) =
             plan.order_lists.iter().partition(|it| it.1.is_empty());
         self.begin("removed order lists", NAME_SERVERS_LABEL);
-        self.each(removed, async |(topic, _)| kv::remove(cluster, ORDER_TOPIC_CONFIG, topic).await)
-            .await?;
+        self.each(removed, async |(topic, _)| {
+            cluster.remove_value(ORDER_TOPIC_CONFIG, topic).await
+        })
+        .await?;
         for &(name, addr, requests) in &brokers {
             self.begin("saved groups", name);
             let body = |all: &[_]| {
@@ -127,7 +128,7 @@ impl<'a> PlanExecutor<'a> {
         }
         self.begin("saved order lists", NAME_SERVERS_LABEL);
         self.each(written, async |(topic, list)| {
-            kv::put(cluster, ORDER_TOPIC_CONFIG, topic, list).await
+            cluster.put_value(ORDER_TOPIC_CONFIG, topic, list).await
         })
         .await?;
         for (member, changes) in plan.users {

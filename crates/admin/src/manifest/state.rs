@@ -4,14 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skua_protocol::ResponseCode;
 use skua_protocol::body::{
-    BrokerData, KvTable, MessageRequestMode, MessageRequestModes, PERM_READ, TopicList,
+    BrokerData, MessageRequestMode, MessageRequestModes, PERM_READ, TopicList,
 };
 use skua_protocol::names::{
     DRAIN_GROUP_PREFIX, MASTER_ID, ORDER_TOPIC_CONFIG, RETRY_PREFIX, SKUA_VERSION, SystemTopics,
 };
-use skua_protocol::request::{
-    GetAllMessageRequestMode, GetKvListByNamespace, GetSystemTopicListFromBroker,
-};
+use skua_protocol::request::{GetAllMessageRequestMode, GetSystemTopicListFromBroker};
 
 use super::spec::{BrokerSoftware, GroupSpec, RuleSpec, TopicSpec, UserSpec};
 use super::{BrokerNotes, ResourceKind};
@@ -85,15 +83,11 @@ impl ClusterState {
         });
         let brokers = client::several(read).await.into_iter().collect::<Result<_, _>>()?;
         let mut state = Self { brokers, ..Self::default() };
-        let header = GetKvListByNamespace { namespace: ORDER_TOPIC_CONFIG.into() };
         let lists =
-            cluster.name_servers()?.iter().map(|at| cluster.namesrv_at(at, &header, Vec::new()));
+            cluster.name_servers()?.iter().map(|at| cluster.values_at(at, ORDER_TOPIC_CONFIG));
         for answer in client::all(lists).await {
             match answer {
-                Ok(answer) => state.order_lists.push(answer.json::<KvTable>()?.table),
-                Err(none) if none.is_code(ResponseCode::QueryNotFound) => {
-                    state.order_lists.push(BTreeMap::new());
-                }
+                Ok(lists) => state.order_lists.push(lists),
                 Err(failure) => state.silent_name_server = Some(failure.plain()),
             }
         }

@@ -106,22 +106,18 @@ async fn check(cluster: &ClusterClient, args: &MigrateWaitArgs) -> Result<(), Ad
     name_server(cluster, args).await
 }
 
-async fn info_at(cluster: &ClusterClient, addr: &str) -> Result<ClusterInfo, AdminError> {
-    cluster.namesrv_at(addr, &GetBrokerClusterInfo {}, Vec::new()).await?.json()
-}
-
 fn addrs_in(info: &ClusterInfo) -> impl Iterator<Item = &String> {
     info.broker_addr_table.values().flat_map(|broker| broker.broker_addrs.values())
 }
 
 /// The tables of the name servers that answer.
 async fn all_infos(cluster: &ClusterClient) -> Result<Vec<ClusterInfo>, AdminError> {
-    let asked = cluster.name_servers()?.iter().map(|addr| info_at(cluster, addr));
+    let asked = cluster.name_servers()?.iter().map(|addr| cluster.info_at(addr));
     Ok(crate::client::all(asked).await.into_iter().flatten().collect())
 }
 
 async fn name_server(cluster: &ClusterClient, args: &MigrateWaitArgs) -> Result<(), AdminError> {
-    let (addr, info) = (&args.target, info_at(cluster, &args.target).await?);
+    let (addr, info) = (&args.target, cluster.info_at(&args.target).await?);
     let wanted = match &args.brokers {
         Some(brokers) => split_addresses(brokers),
         None => all_infos(cluster).await?.iter().flat_map(addrs_in).cloned().collect(),

@@ -4,9 +4,6 @@ use std::process::ExitCode;
 
 use serde::Serialize;
 use serde_json::json;
-use skua_protocol::ResponseCode;
-use skua_protocol::body::KnownBrokers;
-use skua_protocol::request::{ForgetBroker, GetKnownBrokers};
 
 use super::lookup::unknown;
 use super::{CliContext, CommonArgs, ConfirmArgs, ConfirmationKind, LeafCommand};
@@ -104,14 +101,9 @@ async fn forget_everywhere(tool: &CliContext, args: &ForgetBrokerArgs) -> Result
     let at = args.address.as_ref().map(|addr| format!(" at {addr}")).unwrap_or_default();
     let (mut addrs, mut lost) = (Vec::new(), Vec::new());
     for addr in cluster.name_servers()? {
-        match cluster.namesrv_at(addr, &GetKnownBrokers {}, Vec::new()).await {
-            // RocketMQ's name servers do not remember lost brokers.
-            Err(java) if java.is_code(ResponseCode::RequestCodeNotSupported) => {}
-            answer => {
-                let known = tool.or_gap(answer.and_then(|it| it.json::<KnownBrokers>()));
-                lost.extend(known.into_iter().flat_map(|known| known.lost));
-                addrs.push(addr);
-            }
+        if let Some(known) = tool.or_gap(cluster.known_brokers(addr).await).flatten() {
+            lost.extend(known.lost);
+            addrs.push(addr);
         }
     }
     tool.require_complete()?;
@@ -144,13 +136,9 @@ async fn forget_everywhere(tool: &CliContext, args: &ForgetBrokerArgs) -> Result
         &effect,
         if topics > 0 { ConfirmationKind::Yes } else { ConfirmationKind::Nothing },
     )?;
-    let address = args.address.as_deref().map(Into::into);
-    let header = ForgetBroker { broker_name: name.as_str().into(), address };
     for (nth, addr) in addrs.iter().enumerate().filter(|_| goes) {
-        cluster
-            .namesrv_at(addr, &header, Vec::new())
-            .await
-            .map_err(|it| it.after(&addrs[..nth]))?;
+        let forgotten = cluster.forget_broker(addr, name, args.address.as_deref()).await;
+        forgotten.map_err(|it| it.after(&addrs[..nth]))?;
     }
     let done = format!("The name servers have forgotten {name}{at}. It can still register again.");
     tool.print_change(json!({"broker": name, "lost": lost}), goes, &done);

@@ -3,15 +3,14 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use futures_util::future::LocalBoxFuture;
 use serde_json::json;
-use skua_protocol::{Command, Millis};
+use skua_protocol::Millis;
 
 use super::arguments::duration;
 use super::{CliContext, ConfirmArgs, ConfirmationKind, LeafCommand};
-use crate::client::{ClusterClient, RouteRefreshArgs};
+use crate::client::RouteRefreshArgs;
 use crate::drain::{
-    BlockerKind, BrokerDrain, DrainBlocker, DrainOptions, DrainRuntime, DrainStatus, IgnoredBacklog,
+    BlockerKind, BrokerDrain, DrainBlocker, DrainOptions, DrainStatus, IgnoredBacklog,
 };
 use crate::failure::AdminError;
 use crate::table::{counted, one_line, span};
@@ -95,46 +94,8 @@ impl<'a> ProgressReporter<'a> {
     }
 }
 
-pub(super) struct RealRuntime<'a> {
-    cluster: &'a ClusterClient,
-    name_servers: &'a [String],
-    start: Instant,
-}
-
-impl<'a> RealRuntime<'a> {
-    pub(crate) fn new(cluster: &'a ClusterClient) -> Result<Self, AdminError> {
-        Ok(Self { cluster, name_servers: cluster.name_servers()?, start: Instant::now() })
-    }
-}
-
 fn millis(duration: Duration) -> i64 {
     i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
-}
-
-impl DrainRuntime for RealRuntime<'_> {
-    fn name_servers(&self) -> &[String] {
-        self.name_servers
-    }
-
-    fn call<'a>(
-        &'a self,
-        addr: &'a str,
-        request: Command,
-    ) -> LocalBoxFuture<'a, Result<Command, AdminError>> {
-        Box::pin(async move { Ok(self.cluster.call(addr, request).await?.command) })
-    }
-
-    fn sleep(&self, ms: i64) -> LocalBoxFuture<'_, ()> {
-        Box::pin(tokio::time::sleep(Duration::from_millis(ms.unsigned_abs())))
-    }
-
-    fn now(&self) -> Millis {
-        time::now()
-    }
-
-    fn monotonic(&self) -> Millis {
-        Millis(millis(self.start.elapsed()))
-    }
 }
 
 pub fn run(given: &LeafCommand<DrainArgs>) -> ExitCode {
@@ -142,7 +103,8 @@ pub fn run(given: &LeafCommand<DrainArgs>) -> ExitCode {
 }
 
 async fn drain(tool: &CliContext, args: &DrainArgs) -> Result<(), AdminError> {
-    let (runtime, name) = (RealRuntime::new(&tool.cluster)?, &*args.broker);
+    tool.cluster.name_servers()?;
+    let name = &*args.broker;
     let options = DrainOptions {
         broker: args.broker.clone(),
         to: args.to.clone(),
@@ -151,7 +113,7 @@ async fn drain(tool: &CliContext, args: &DrainArgs) -> Result<(), AdminError> {
         accepts_reordering: args.accept_reordering,
         ..args.limits.options()
     };
-    let mut drain = BrokerDrain::new(&runtime, &options);
+    let mut drain = BrokerDrain::new(&tool.cluster, &options);
     let unchanged =
         |it: AdminError| AdminError::other(format!("nothing was changed: {}", it.plain()));
     let preview = drain.preview().await.map_err(unchanged)?;

@@ -14,7 +14,6 @@ use super::arguments::ClusterName;
 use super::table::joined;
 use crate::client::route::RoutedQueue;
 use crate::client::{self, route};
-use crate::commands::topic::all_topics;
 use crate::failure::AdminError;
 
 #[derive(Clone, Copy, Debug)]
@@ -30,7 +29,7 @@ pub fn names(name_servers: &str, kind: ResourceKind) -> Vec<String> {
         let brokers = tool.brokers().await?;
         let system: Vec<_> = brokers.iter().map(system_topics).collect();
         let mut names = match kind {
-            ResourceKind::Topic => all_topics(&tool.cluster).await?,
+            ResourceKind::Topic => tool.cluster.topic_names().await?,
             ResourceKind::Group => tool.group_configs(&brokers).await.into_keys().collect(),
         };
         names.retain(|name| !is_system_group(name) && !system.iter().any(|all| all.contains(name)));
@@ -123,7 +122,7 @@ impl CliContext {
     pub(crate) async fn route(&self, topic: &str) -> Result<RouteData, AdminError> {
         match self.cluster.route(topic).await {
             Err(failure) if failure.is_code(ResponseCode::TopicNotExist) => {
-                let known = all_topics(&self.cluster).await.unwrap_or_default();
+                let known = self.cluster.topic_names().await.unwrap_or_default();
                 Err(unknown("topic", topic, known.iter()))
             }
             route => route,

@@ -14,7 +14,6 @@ use super::arguments::{TopicName, duration};
 use super::lookup::check_spelling;
 use super::table::{counted, span};
 use crate::client::producer::{NewMessage, Producer, SendReceipt};
-use crate::commands::topic::all_topics;
 use crate::failure::AdminError;
 
 /// Longest message in bytes. The broker's own limit is lower by default.
@@ -111,7 +110,7 @@ impl<'a> MessageSender<'a> {
             route => route.map(|_| false)?,
         };
         if is_new && !sending.create {
-            let known = all_topics(cluster).await.unwrap_or_default();
+            let known = cluster.topic_names().await.unwrap_or_default();
             check_spelling("topic", topic, &known, "Add --create to create it")?;
         }
         let missing = |option| {

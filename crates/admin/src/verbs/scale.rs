@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use serde_json::json;
 
-use super::drain::{DrainLimitArgs, ProgressReporter, RealRuntime};
+use super::drain::{DrainLimitArgs, ProgressReporter};
 use super::{CliContext, ConfirmArgs, ConfirmationKind, LeafCommand};
 use crate::drain::scale::{ClusterLayout, ClusterScaler, ScaleProgress};
 use crate::failure::AdminError;
@@ -53,7 +53,8 @@ async fn scale(tool: &CliContext, args: &ScaleArgs) -> Result<(), AdminError> {
     };
     let goes = args.consent.ask(tool, effect, ConfirmationKind::Yes)?;
     if goes {
-        let (runtime, options) = (RealRuntime::new(&tool.cluster)?, args.limits.options());
+        tool.cluster.name_servers()?;
+        let options = args.limits.options();
         let reporter = RefCell::new(ProgressReporter::new(tool));
         let report = |progress: ScaleProgress<'_>| match progress {
             ScaleProgress::Sentence(it) => {
@@ -61,7 +62,7 @@ async fn scale(tool: &CliContext, args: &ScaleArgs) -> Result<(), AdminError> {
             }
             ScaleProgress::Drain { broker, status } => reporter.borrow_mut().report(broker, status),
         };
-        let scale = ClusterScaler::new(&runtime, (&args.cluster, &layout), &options, &report);
+        let scale = ClusterScaler::new(&tool.cluster, (&args.cluster, &layout), &options, &report);
         if args.prepare { scale.prepare().await? } else { scale.finish().await? }
     }
     let done = if args.prepare {

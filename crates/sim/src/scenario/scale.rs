@@ -1,38 +1,36 @@
 //! Runs `skua cluster scale` in a scenario.
 
 use std::pin::Pin;
+use std::time::Duration;
 
+use skua_admin::client::{CALL_TIMEOUT, ClientRuntime, ClusterClient};
+use skua_admin::drain::DrainOptions;
 use skua_admin::drain::scale::{ClusterLayout, ClusterScaler};
-use skua_admin::drain::{DrainOptions, DrainRuntime};
 use skua_admin::failure::AdminError;
 use skua_protocol::{Command, Millis};
 
 use super::{Scenario, Server, WAIT_TIMEOUT_MS};
 
-struct SimScaleRuntime {
+struct ScenarioRuntime {
     sim: Scenario,
-    name_servers: [String; 1],
 }
 
-impl DrainRuntime for SimScaleRuntime {
-    fn name_servers(&self) -> &[String] {
-        &self.name_servers
-    }
-
+impl ClientRuntime for ScenarioRuntime {
     fn call<'a>(
         &'a self,
         addr: &'a str,
         request: Command,
-    ) -> Pin<Box<dyn Future<Output = Result<Command, AdminError>> + 'a>> {
+        timeout: Duration,
+    ) -> Pin<Box<dyn Future<Output = Result<Command, String>> + 'a>> {
         Box::pin(async move {
             let to = addr.parse().expect("servers register their addresses");
-            let answer = self.sim.call(to, request, 5000).await;
-            answer.map_err(|why| AdminError::Call { addr: addr.into(), cause: why.to_string() })
+            let answer = self.sim.call(to, request, timeout.as_millis() as i64).await;
+            answer.map_err(|why| why.to_string())
         })
     }
 
-    fn sleep(&self, ms: i64) -> Pin<Box<dyn Future<Output = ()> + '_>> {
-        Box::pin(self.sim.world().sleep(ms))
+    fn sleep(&self, duration: Duration) -> Pin<Box<dyn Future<Output = ()> + '_>> {
+        Box::pin(self.sim.world().sleep(duration.as_millis() as i64))
     }
 
     fn now(&self) -> Millis {
@@ -64,8 +62,9 @@ impl Scenario {
             |members: &[Server]| members.iter().map(|it| it.addr().ip().to_string()).collect();
         let named = ('a'..).zip(groups).map(|(letter, it)| (format!("broker-{letter}"), hosts(it)));
         let layout = ClusterLayout::from_iter(named);
-        let name_servers = [self.first_name_server().addr().to_string()];
-        let tool = SimScaleRuntime { sim: self.clone(), name_servers };
+        let name_servers = vec![self.first_name_server().addr().to_string()];
+        let runtime = ScenarioRuntime { sim: self.clone() };
+        let tool = ClusterClient::on(runtime, name_servers, CALL_TIMEOUT);
         let options = DrainOptions {
             client_refresh_ms: 1000,
             limit_ms: Some(WAIT_TIMEOUT_MS),
