@@ -91,9 +91,8 @@ pub(crate) async fn rules_at(
     cluster: &ClusterClient,
     addr: &str,
 ) -> Result<(Vec<AclRule>, Option<bool>), AdminError> {
-    let all = AuthListAcl { subject_filter: None, resource_filter: None };
-    let (answer, mut rules) = (cluster.broker(addr, &all).await?, Vec::new());
-    for acl in list::<AclInfo>(&answer)? {
+    let ((acls, checked), mut rules) = (acls_at(cluster, addr).await?, Vec::new());
+    for acl in acls {
         let subject = acl.subject.unwrap_or_default();
         for PolicyInfo { entries, policy_type } in acl.policies {
             let rule =
@@ -101,8 +100,18 @@ pub(crate) async fn rules_at(
             rules.extend(entries.into_iter().map(rule));
         }
     }
+    Ok((rules, checked))
+}
+
+/// Like [`rules_at`], with the rules of each user together.
+pub(crate) async fn acls_at(
+    cluster: &ClusterClient,
+    addr: &str,
+) -> Result<(Vec<AclInfo>, Option<bool>), AdminError> {
+    let all = AuthListAcl { subject_filter: None, resource_filter: None };
+    let answer = cluster.broker(addr, &all).await?;
     let checked = answer.command.fields.get(AUTHORIZATION_ENABLED_FIELD);
-    Ok((rules, checked.and_then(|text| text.parse().ok())))
+    Ok((list(&answer)?, checked.and_then(|text| text.parse().ok())))
 }
 
 /// Asks a Skua broker whether a user has this password. `None` if the broker does not tell.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use skua_protocol::ResponseCode;
 use skua_protocol::body::{BrokerData, SubscriptionGroupConfig};
-use skua_protocol::request::{DeleteSubscriptionGroup, UpdateAndCreateSubscriptionGroup};
+use skua_protocol::request::DeleteSubscriptionGroup;
 
 use crate::client::{ClusterClient, route};
 use crate::failure::AdminError;
@@ -32,8 +32,7 @@ pub(crate) async fn put(
 ) -> Result<(), AdminError> {
     // A request lists only the attributes that change.
     let config = SubscriptionGroupConfig { attributes: BTreeMap::new(), ..config };
-    let body = skua_protocol::json::to_vec(&config);
-    cluster.broker_with(addr, &UpdateAndCreateSubscriptionGroup {}, body).await.map(drop)
+    cluster.put_group(addr, &config).await
 }
 
 /// The harm that new settings can do.

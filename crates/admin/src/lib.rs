@@ -22,6 +22,7 @@ mod groups;
 mod manifest;
 mod message;
 pub mod migrate;
+mod model;
 pub mod mqadmin;
 mod offsets;
 mod options;

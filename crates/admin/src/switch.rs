@@ -1,6 +1,5 @@
 //! `skua cluster switch`: makes a slave the master while clients send.
 
-use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -11,10 +10,9 @@ use skua_protocol::{Command, ResponseCode};
 
 use crate::access::ClusterAcl;
 use crate::client::route::MASTER_ID;
-use crate::client::{
-    CALL_TIMEOUT, ClusterClient, NameServerArgs, RouteRefreshArgs, ServerResponse, all,
-};
+use crate::client::{CALL_TIMEOUT, ClusterClient, NameServerArgs, RouteRefreshArgs, all};
 use crate::failure::{AdminError, ServerRole};
+use crate::model::BrokerState;
 
 /// Longest time for the change itself, after the slave has caught up.
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(30);
@@ -23,8 +21,6 @@ const SWITCH_TIMEOUT: Duration = Duration::from_secs(30);
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(120);
 /// The first version whose name server prefers the master with the higher state version.
 const VERSION_V5_0_0: i32 = 413;
-/// The first version that ignores `plain_acl.yml`.
-const VERSION_V5_3_3: i32 = 479;
 /// Keys with which a RocketMQ master keeps waiting messages outside its log.
 const UNREPLICATED_STATE_KEYS: [(&str, &str, &str); 3] = [
     ("popConsumerKVServiceEnable", "true", "popped messages"),
@@ -133,7 +129,7 @@ async fn switch(args: &SwitchArgs) -> Result<SwitchResult, AdminError> {
         cluster.call_within(master, request.clone(), catch_up + SWITCH_TIMEOUT).await?;
     if answer.command.code == ResponseCode::RequestCodeNotSupported as i32 {
         let others = data.broker_addrs.values().filter(|addr| ![master, slave.1].contains(addr));
-        check_takeover(&cluster, &answer, slave.1, &Vec::from_iter(others)).await?;
+        check_takeover(&cluster, master, slave.1, &Vec::from_iter(others)).await?;
         let refresh = args.client_refresh;
         eprintln!(
             "{master} runs RocketMQ. Clients move to {} first, which takes {} s",
@@ -153,21 +149,17 @@ async fn switch(args: &SwitchArgs) -> Result<SwitchResult, AdminError> {
     })
 }
 
-/// Fails if the slave cannot take over without a loss or a failed request. The answer is any answer
-/// of the RocketMQ master.
+/// Fails if the slave cannot take over from a RocketMQ master without a loss or a failed request.
 async fn check_takeover(
     cluster: &ClusterClient,
-    ServerResponse { addr: master, command: Command { version, .. }, .. }: &ServerResponse,
+    master: &str,
     slave: &str,
     other_slaves: &[&String],
 ) -> Result<(), AdminError> {
     let refuse = |why: String| Err(AdminError::other(format!("nothing was changed: {why}")));
-    let (keys, slave_keys) =
-        (cluster.broker_config(master).await?, cluster.broker_config(slave).await?);
-    let is = |key: &str, value: &str| keys.get(key).is_some_and(|given| given == value);
-    // Only Skua has this key.
-    let is_skua = |keys: &BTreeMap<String, String>| keys.contains_key("slaveRefill");
-    if !is_skua(&slave_keys) {
+    let (old, new) =
+        (BrokerState::read(cluster, master).await?, BrokerState::read(cluster, slave).await?);
+    if !new.is_skua() {
         return refuse(format!("{master} and {slave} both run RocketMQ. Replace the slave first"));
     }
     for answer in cluster.every_namesrv(&GetBrokerClusterInfo {}).await? {
@@ -180,21 +172,20 @@ async fn check_takeover(
         }
     }
     if let Some((key, value, state)) =
-        UNREPLICATED_STATE_KEYS.iter().find(|(key, value, _)| is(key, value))
+        UNREPLICATED_STATE_KEYS.iter().find(|(key, value, _)| old.is_set(key, value))
     {
         return refuse(format!(
             "{master} keeps {state} in RocksDB ({key}={value}), so the slave lacks them. \
              `skua migrate check` prints the steps for this broker"
         ));
     }
-    let goes_on_alone = slave_keys.get("enableAutoInSyncReplicas").is_some_and(|it| it == "true");
     // A slave of RocketMQ stays with the old master, and so does one with a fixed address.
-    let follows = |keys: &BTreeMap<_, String>| {
-        is_skua(keys) && keys.get("haMasterAddress").is_none_or(String::is_empty)
+    let follows = |other: &BrokerState| {
+        other.is_skua() && other.setting("haMasterAddress").is_none_or(str::is_empty)
     };
-    let others = all(other_slaves.iter().map(|addr| cluster.broker_config(addr))).await;
-    let can_go_on = goes_on_alone || others.iter().flatten().any(follows);
-    if is("brokerRole", "SYNC_MASTER") && !is("enableControllerMode", "true") && !can_go_on {
+    let others = all(other_slaves.iter().map(|addr| BrokerState::read(cluster, addr))).await;
+    let can_go_on = new.is_on("enableAutoInSyncReplicas") || others.iter().flatten().any(follows);
+    if old.is_set("brokerRole", "SYNC_MASTER") && !old.has_controller() && !can_go_on {
         return refuse(format!(
             "the new master would be a SYNC_MASTER without a slave until {master} runs Skua, so \
              its sends would fail. Start another Skua slave, or run `skua mqadmin \
@@ -202,15 +193,15 @@ async fn check_takeover(
         ));
     }
     for key in ["aclEnable", "authenticationEnabled", "authorizationEnabled"] {
-        let is_obeyed = key != "aclEnable" || *version < VERSION_V5_3_3;
-        if is(key, "true") && is_obeyed && slave_keys.get(key).is_none_or(|it| it != "true") {
+        let is_obeyed = key != "aclEnable" || old.software().is_rocketmq_with_plain_acl();
+        if old.is_on(key) && is_obeyed && !new.is_on(key) {
             return refuse(format!(
                 "{master} has {key}=true, but {slave} would let every client in. Give the slave the \
                  master's keys for access control"
             ));
         }
     }
-    if is("authenticationEnabled", "true") {
+    if old.is_on("authenticationEnabled") {
         let (wanted, held) =
             (ClusterAcl::at(cluster, master).await?, ClusterAcl::at(cluster, slave).await?);
         let has_user = |name: &_| held.users.iter().any(|user| user.username == *name);

@@ -1,15 +1,17 @@
 //! The requests to brokers that several tools make. `addr` is always the address of a broker.
 
-use skua_protocol::ResponseCode;
 use skua_protocol::body::{
-    ConsumeStats, ConsumerConnection, GroupList, SubscriptionGroupTable, TopicConfig,
-    TopicConfigSerializeWrapper, TopicStats,
+    ConsumeStats, ConsumerConnection, GroupList, SubscriptionGroupConfig, SubscriptionGroupTable,
+    TopicConfig, TopicConfigSerializeWrapper, TopicOffset, TopicStats,
 };
 use skua_protocol::names::AUTO_CREATE_TOPIC;
 use skua_protocol::request::{
     GetAllSubscriptionGroupConfig, GetAllTopicConfig, GetConsumeStats, GetConsumerConnectionList,
-    GetTopicConfig, GetTopicStatsInfo, QueryTopicConsumeByWho, UpdateAndCreateTopic,
+    GetMaxOffset, GetMaxOffsetResponse, GetMinOffset, GetMinOffsetResponse, GetTopicConfig,
+    GetTopicStatsInfo, QueryTopicConsumeByWho, UpdateAndCreateSubscriptionGroup,
+    UpdateAndCreateTopic,
 };
+use skua_protocol::{ResponseCode, json};
 
 use super::{ClusterClient, all};
 use crate::failure::{AdminError, ServerRole};
@@ -87,6 +89,32 @@ impl ClusterClient {
     /// `+` (set) or `-` (remove).
     pub async fn put_topic(&self, addr: &str, topic: &TopicConfig) -> Result<(), AdminError> {
         self.broker(addr, &topic_request(topic)).await.map(drop)
+    }
+
+    /// Like [`put_topic`](Self::put_topic), for a consumer group.
+    pub async fn put_group(
+        &self,
+        addr: &str,
+        group: &SubscriptionGroupConfig,
+    ) -> Result<(), AdminError> {
+        let header = UpdateAndCreateSubscriptionGroup {};
+        self.broker_with(addr, &header, json::to_vec(group)).await.map(drop)
+    }
+
+    /// The first and the last offset of a queue. RocketMQ lists only the write queues in
+    /// [`topic_stats`](Self::topic_stats).
+    pub(crate) async fn queue_bounds(
+        &self,
+        addr: &str,
+        topic: &str,
+        queue_id: i32,
+    ) -> Result<TopicOffset, AdminError> {
+        let min = GetMinOffset { topic: topic.into(), queue_id };
+        let max = GetMaxOffset { topic: topic.into(), queue_id, committed: None };
+        let min: GetMinOffsetResponse = self.broker(addr, &min).await?.header()?;
+        let max: GetMaxOffsetResponse = self.broker(addr, &max).await?.header()?;
+        let (min_offset, max_offset) = (min.offset.max(0), max.offset);
+        Ok(TopicOffset { last_update_timestamp: 0, max_offset, min_offset })
     }
 }
 

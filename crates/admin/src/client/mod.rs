@@ -3,6 +3,7 @@
 //!
 //! [`ClusterClient`] makes the calls for [`producer`], [`consumer`] and the commands.
 
+mod batches;
 mod calls;
 pub mod consumer;
 pub(crate) mod dry_run;
@@ -31,7 +32,9 @@ use skua_protocol::{Command, Millis, RequestCode, json};
 use skua_remoting::{Client, ClientOptions};
 
 use crate::failure::{AdminError, ServerRole};
+use crate::model::Software;
 
+pub(crate) use batches::BatchWriter;
 use dry_run::DryRun;
 pub use runtime::ClientRuntime;
 use runtime::TokioRuntime;
@@ -72,7 +75,7 @@ pub struct ClusterClient {
 }
 
 /// The values of `MQVersion` from 4.0.0 to the last one of RocketMQ 4.
-pub(crate) const ROCKETMQ_4_VERSIONS: std::ops::Range<i32> = 212..412;
+const ROCKETMQ_4_VERSIONS: std::ops::Range<i32> = 212..412;
 
 /// A name server of RocketMQ 4 gives no answer at all to these requests. The client refuses them for it,
 /// so that callers need not wait, and do not take the server for dead.
@@ -345,6 +348,10 @@ impl ClusterClient {
     pub async fn runtime(&self, addr: &str) -> Result<BTreeMap<String, String>, AdminError> {
         let table: KvTable = self.broker(addr, &GetBrokerRuntimeInfo {}).await?.json()?;
         Ok(table.table.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect())
+    }
+
+    pub async fn runs_skua(&self, addr: &str) -> Result<bool, AdminError> {
+        Ok(Software::of(&self.runtime(addr).await?).is_skua())
     }
 
     pub async fn broker_config(&self, addr: &str) -> Result<BTreeMap<String, String>, AdminError> {

@@ -23,10 +23,10 @@ use super::readers::{
     messages_from,
 };
 use super::scan::{RocksDbTransactions, TimerScan, TimerState};
-use super::servers::{BrokerMetadata, KeyValues, is_master};
 use super::wait::{BlockerKind, DrainBlocker};
 use crate::client::{ClusterClient, each};
 use crate::failure::AdminError;
+use crate::model::{BrokerMetadata, BrokerState};
 use crate::table::{TIME_UNITS, counted};
 
 /// Entries of a revive queue in one request.
@@ -70,7 +70,8 @@ impl Backlog {
         let timer = TimerState::read(servers, broker).await?;
         let delivered = delay_progress(&servers.runtime(addr).await?);
         self.transactions.read_ends(servers, broker).await?;
-        if matches!(scope, BacklogScope::Proof) && broker.is_on("popConsumerKVServiceEnable") {
+        if matches!(scope, BacklogScope::Proof) && broker.state.is_on("popConsumerKVServiceEnable")
+        {
             servers.broker(addr, &PopRollback {}).await?;
         }
 
@@ -96,10 +97,8 @@ impl Backlog {
         if matches!(scope, BacklogScope::Topics(_)) {
             return Ok(waits);
         }
-        let (runtime, config) = (servers.runtime(addr).await?, servers.broker_config(addr).await?);
-        if runtime.get("bootTimestamp") != broker.runtime.get("bootTimestamp")
-            || !is_master(&runtime, &config)
-        {
+        let state = BrokerState::read(servers, addr).await?;
+        if state.boot_time() != broker.state.boot_time() || !state.is_master() {
             return Err(AdminError::other(format!("the master of {} has changed", broker.name)));
         }
         Ok(waits)
@@ -107,7 +106,7 @@ impl Backlog {
 }
 
 /// The next offset and the end of each delay level, by queue id.
-fn delay_progress(runtime: &KeyValues) -> BTreeMap<i32, (i64, i64)> {
+fn delay_progress(runtime: &BTreeMap<String, String>) -> BTreeMap<i32, (i64, i64)> {
     let level = |(key, value): (&String, &String)| {
         let level: i32 = key.strip_prefix("scheduleMessageOffset_")?.parse().ok()?;
         let (next, end) = value.split_once(',')?;
@@ -147,7 +146,7 @@ impl BacklogScan<'_> {
     /// The sums of all topics. Only Skua has them.
     async fn summary(&self) -> Result<BTreeMap<String, TopicSummary>, AdminError> {
         let (mut summary, mut header) = (BTreeMap::new(), GetTopicSums::default());
-        while self.broker.is_skua() {
+        while self.broker.state.is_skua() {
             let page: SummaryPage<TopicSummary> =
                 self.servers.broker_json(&self.broker.addr, &header).await?;
             summary.extend(page.rows.into_iter().map(|row| (row.topic.clone(), row)));
@@ -226,9 +225,9 @@ impl BacklogScan<'_> {
     async fn delayed(
         &self,
         delivered: &BTreeMap<i32, (i64, i64)>,
-        runtime: &KeyValues,
+        runtime: &BTreeMap<String, String>,
     ) -> Result<Option<DrainBlocker>, AdminError> {
-        let levels = self.broker.config.get("messageDelayLevel").map_or("", String::as_str);
+        let levels = self.broker.state.config.get("messageDelayLevel").map_or("", String::as_str);
         let delay = |level: &str| {
             let of_unit = |(unit, ms): &(&str, i64)| {
                 Some(i64::from(level.strip_suffix(unit)?.parse::<u32>().ok()?) * ms)

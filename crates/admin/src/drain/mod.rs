@@ -14,17 +14,16 @@ mod readers;
 mod record;
 pub mod scale;
 mod scan;
-mod servers;
 mod users;
 mod wait;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::Serialize;
 use skua_coverage::mark;
 use skua_protocol::body::{
-    DataVersion, PERM_READ, PERM_WRITE, RouteData, SubscriptionGroupConfig, TopicConfig,
+    DataVersion, PERM_READ, PERM_WRITE, QueueData, RouteData, SubscriptionGroupConfig, TopicConfig,
 };
 use skua_protocol::names::{MAY_STAY_UNSAVED_FIELD, ORDER_TOPIC_CONFIG, SELF_TEST_TOPIC};
 use skua_protocol::request::{DeleteSubscriptionGroup, UpdateBrokerConfig};
@@ -32,16 +31,13 @@ use skua_protocol::{Command, Millis};
 
 use crate::client::{ClusterClient, each};
 use crate::failure::{AdminError, ServerRole};
+use crate::model::{BrokerMetadata, BrokerState, PERM_READ_WRITE, RegisteredBrokers};
 use backlog::{Backlog, BacklogScope};
 use order::TopicHandovers;
 use plan::{DrainPlan, listed};
 use readers::ConsumerGroups;
 use record::DrainRecord;
 pub use record::DrainStage;
-use servers::{
-    BrokerMetadata, BrokerRegistry, PERM_READ_WRITE, is_master, obeys_marker, permission,
-    queues_in, with_perm,
-};
 pub use wait::{BlockerKind, DrainBlocker, IgnoredBacklog};
 
 /// The shortest pause between two rounds. A slow round is followed by a longer pause.
@@ -52,6 +48,16 @@ const ROUNDS_PER_FULL_SCAN: u64 = 15;
 const ACCEPT_SEND_TIME_KEY: &str = "startAcceptSendRequestTimeStamp";
 /// Its value at a closed broker: the start of the year 9000.
 const FAR_FUTURE_TIMESTAMP: &str = "221845392000000";
+
+/// A change of a topic's permission. Its attributes stay, because a request lists only their changes.
+fn with_perm(topic: &TopicConfig, perm: i32) -> TopicConfig {
+    TopicConfig { perm, attributes: BTreeMap::new(), ..topic.clone() }
+}
+
+/// A broker's queues in a route.
+fn queues_in<'a>(route: &'a RouteData, broker: &str) -> Option<&'a QueueData> {
+    route.queue_datas.iter().find(|queues| queues.broker_name == broker)
+}
 
 fn duration(ms: i64) -> Duration {
     Duration::from_millis(ms.unsigned_abs())
@@ -178,7 +184,7 @@ impl<'a> BrokerDrain<'a> {
                 "an undo is not finished. Repeat `skua cluster drain {name} --undo` first"
             )));
         }
-        if is_new && !record.is_rebuilt && broker.permission() & PERM_READ == 0 {
+        if is_new && !record.is_rebuilt && broker.state.permission() & PERM_READ == 0 {
             return Err(AdminError::other(format!(
                 "consumers may not read {name}. Set brokerPermission to 6 at {} first",
                 broker.addr
@@ -274,16 +280,16 @@ impl<'a> BrokerDrain<'a> {
         }
         let mut record =
             DrainRecord { id: self.servers.now().0, revision, ..DrainRecord::default() };
-        record.is_rebuilt = broker.markers().next().is_some();
+        record.is_rebuilt = broker.tables.drain_markers().next().is_some();
         if record.is_rebuilt {
             mark!("the record of a drain is rebuilt from its marker");
         } else {
             let read_only = broker.producer_topics().filter(|topic| !topic.is_writable());
             record.read_only = read_only.map(|topic| topic.topic_name.clone()).collect();
             for addr in &broker.members {
-                if !obeys_marker(&self.servers.runtime(addr).await?) {
-                    let former = permission(&self.servers.broker_config(addr).await?);
-                    record.permissions.insert(addr.clone(), former);
+                let member = BrokerState::read(self.servers, addr).await?;
+                if !member.obeys_drain_marker() {
+                    record.permissions.insert(addr.clone(), member.configured_permission());
                 }
             }
         }
@@ -321,7 +327,7 @@ impl<'a> BrokerDrain<'a> {
         self.id = Some(record.id);
         if !options.is_undo && !record.is_of(broker) {
             let marker = SubscriptionGroupConfig::new(record.marker());
-            servers.put_groups(broker, &[marker]).await?;
+            broker.writer(servers).put_groups(&[marker]).await?;
         }
         Ok(Some(record))
     }
@@ -395,7 +401,7 @@ impl<'a> BrokerDrain<'a> {
         record: &DrainRecord,
     ) -> Result<(), AdminError> {
         let broker_id = record.stage.withheld_permission().into();
-        let markers = broker.markers().filter_map(|name| broker.group(name));
+        let markers = broker.tables.drain_markers().filter_map(|name| broker.group(name));
         let stale =
             markers.filter(|it| it.broker_id != broker_id || self.master.is_marker_in_doubt);
         let changed =
@@ -403,14 +409,14 @@ impl<'a> BrokerDrain<'a> {
         if !changed.is_empty() {
             record.check(self.servers, broker).await?;
             self.master.is_marker_in_doubt = true;
-            self.servers.put_groups(broker, &changed).await?;
+            broker.writer(self.servers).put_groups(&changed).await?;
             self.master.is_marker_in_doubt = false;
-            broker.runtime = self.servers.runtime(&broker.addr).await?;
+            broker.state.runtime = self.servers.runtime(&broker.addr).await?;
         }
         Ok(())
     }
 
-    /// Gives the keys of this stage to the members that do not [obey the marker](obeys_marker).
+    /// Gives the keys of this stage to the members that do not [obey the marker](BrokerState::obeys_drain_marker).
     async fn configure_members(
         &self,
         broker: &mut BrokerMetadata,
@@ -420,24 +426,24 @@ impl<'a> BrokerDrain<'a> {
         let slaves = broker.members.iter().filter(|addr| **addr != broker.addr);
         for addr in Vec::from_iter([&broker.addr].into_iter().chain(slaves).cloned()) {
             let is_slave = addr != broker.addr;
-            let config =
-                if is_slave { servers.broker_config(&addr).await? } else { broker.config.clone() };
-            let runtime =
-                if is_slave { servers.runtime(&addr).await? } else { broker.runtime.clone() };
-            if is_slave && is_master(&runtime, &config) {
+            let member = if is_slave {
+                BrokerState::read(servers, &addr).await?
+            } else {
+                broker.state.clone()
+            };
+            if is_slave && member.is_master() {
                 mark!("a drain waits while two members work as master");
                 let text = format!("{addr} also works as master of {}", broker.name);
                 waits.push(DrainBlocker::new(BlockerKind::Unknown, text));
             }
             // A member can have the keys from before its upgrade.
             let former = record.permissions.get(&addr).copied();
-            if former.is_none() && obeys_marker(&runtime) {
+            if former.is_none() && member.obeys_drain_marker() {
                 continue;
             }
             let wanted = former.unwrap_or(PERM_READ_WRITE) & !record.stage.withheld_permission();
-            let refuses =
-                config.get(ACCEPT_SEND_TIME_KEY).is_some_and(|time| time == FAR_FUTURE_TIMESTAMP);
-            if permission(&config) == wanted && refuses == record.stage.is_closed() {
+            let refuses = member.is_set(ACCEPT_SEND_TIME_KEY, FAR_FUTURE_TIMESTAMP);
+            if member.configured_permission() == wanted && refuses == record.stage.is_closed() {
                 continue;
             }
             record.check(servers, broker).await?;
@@ -447,8 +453,7 @@ impl<'a> BrokerDrain<'a> {
             request.fields.push(MAY_STAY_UNSAVED_FIELD, "true");
             servers.call(&addr, request).await?.accepted(ServerRole::Broker)?;
             if !is_slave {
-                (broker.config, broker.runtime) =
-                    (servers.broker_config(&addr).await?, servers.runtime(&addr).await?);
+                broker.state = BrokerState::read(servers, &addr).await?;
             }
         }
         Ok(waits)
@@ -456,11 +461,11 @@ impl<'a> BrokerDrain<'a> {
 
     async fn move_topics(
         &mut self,
-        registry: &BrokerRegistry,
+        registry: &RegisteredBrokers,
         broker: &BrokerMetadata,
         record: &mut DrainRecord,
     ) -> Result<Vec<DrainBlocker>, AdminError> {
-        let versions = [broker.topics.data_version, broker.groups.data_version];
+        let versions = [broker.tables.topics.data_version, broker.tables.groups.data_version];
         let is_open = |topic: &TopicConfig| {
             topic.is_writable() && !record.hand_overs.contains_key(&topic.topic_name)
         };
@@ -596,7 +601,7 @@ impl<'a> BrokerDrain<'a> {
             !topic.is_writable() && !record.read_only.contains(name) && is_plain(name)
         });
         let opened = Vec::from_iter(closed.map(|topic| with_perm(topic, topic.perm | PERM_WRITE)));
-        self.servers.change_topics(broker, &opened).await?;
+        broker.writer(self.servers).change_topics(&opened).await?;
         for (topic, list) in record.order_lists.iter().filter(|(topic, _)| is_plain(topic)) {
             self.servers.put_value(ORDER_TOPIC_CONFIG, topic, list).await?;
         }
@@ -610,7 +615,7 @@ impl<'a> BrokerDrain<'a> {
         mut waits: Vec<DrainBlocker>,
     ) -> Result<DrainStatus, AdminError> {
         let Self { servers, .. } = *self;
-        let wanted = permission(&broker.config) & PERM_READ_WRITE;
+        let wanted = broker.state.configured_permission() & PERM_READ_WRITE;
         let is_open = |route: &RouteData| {
             queues_in(route, &broker.name).is_some_and(|it| it.perm & PERM_READ_WRITE == wanted)
         };
@@ -623,7 +628,7 @@ impl<'a> BrokerDrain<'a> {
         if !waits.is_empty() {
             return Ok(DrainStatus { waits, ..DrainStatus::default() });
         }
-        for marker in broker.markers() {
+        for marker in broker.tables.drain_markers() {
             let group_name = marker.as_str().into();
             let header = DeleteSubscriptionGroup { group_name, clean_offset: Some(true) };
             servers.broker(&broker.addr, &header).await?;

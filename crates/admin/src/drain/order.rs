@@ -12,15 +12,16 @@ use skua_protocol::Millis;
 use skua_protocol::body::{PERM_READ, PERM_WRITE, QueueData, RouteData, TopicConfig};
 use skua_protocol::names::ORDER_TOPIC_CONFIG;
 
-use super::DrainOptions;
 use super::readers::{ConsumerGroups, ConsumerProgress, QueueRanges};
 use super::record::{DrainRecord, DrainStage, TopicHandover};
-use super::servers::{
-    BATCH_SIZE, BrokerMetadata, BrokerRegistry, PERM_READ_WRITE, queues_in, with_perm,
-};
 use super::wait::{BlockerKind, DrainBlocker};
+use super::{DrainOptions, queues_in, with_perm};
 use crate::client::{ClusterClient, each};
 use crate::failure::AdminError;
+use crate::model::{BrokerMetadata, PERM_READ_WRITE, RegisteredBrokers};
+
+/// The ordered topics that change their broker in one step.
+const TOPICS_PER_HANDOVER_STEP: usize = 200;
 
 /// Broker names with their numbers of queues, in the order in which producers list them.
 pub(crate) type BrokerQueueCounts = Vec<(String, i32)>;
@@ -144,7 +145,7 @@ pub(crate) fn check_way_back(
     broker: &BrokerMetadata,
     successor: &BrokerMetadata,
 ) -> Result<(), AdminError> {
-    if successor.markers().next().is_none() {
+    if successor.tables.drain_markers().next().is_none() {
         return Ok(());
     }
     let (own, other) = (&broker.name, &successor.name);
@@ -208,7 +209,7 @@ impl TopicHandovers {
     pub(crate) async fn advance(
         &mut self,
         (servers, options): (&ClusterClient, &DrainOptions),
-        (registry, broker): (&BrokerRegistry, &BrokerMetadata),
+        (registry, broker): (&RegisteredBrokers, &BrokerMetadata),
         readers: &mut ConsumerGroups,
         record: &mut DrainRecord,
     ) -> Result<Vec<DrainBlocker>, AdminError> {
@@ -226,7 +227,7 @@ impl TopicHandovers {
         let (before, mut waits) = (record.clone(), Vec::new());
         if !reopened.is_empty() {
             record.check(servers, broker).await?;
-            servers.change_topics(broker, &reopened).await?;
+            broker.writer(servers).change_topics(&reopened).await?;
             waits.push(DrainBlocker::new(BlockerKind::Topic, "ordered topics are closed again"));
         }
         for (name, topics) in by_successor {
@@ -325,7 +326,7 @@ impl TopicHandovers {
             !it.has(PERM_WRITE) || !self.switched_at.contains_key(it.topic())
         };
         let new: Vec<_> = transfers.iter().filter(is_new).collect();
-        for batch in new.chunks(BATCH_SIZE) {
+        for batch in new.chunks(TOPICS_PER_HANDOVER_STEP) {
             batch.iter().for_each(|it| _ = self.switched_at.remove(it.topic()));
             direction.switch(batch).await?;
             let shown = each(batch.iter().map(|it| direction.is_in_routes(it))).await?;
@@ -361,7 +362,7 @@ impl TopicHandovers {
                 lag.unwrap_or_else(|| DrainBlocker::new(BlockerKind::Topic, "").in_topic(topic));
             waits.push(DrainBlocker { kind: BlockerKind::Topic, text, ..wait });
         }
-        servers.change_topics(to, &free).await?;
+        to.writer(servers).change_topics(&free).await?;
         Ok(waits)
     }
 }
@@ -372,7 +373,7 @@ impl TransferDirection<'_> {
         let Self { servers, from, to, .. } = *self;
         let readable = transfers.iter().filter(|it| it.new.is_readable());
         let hidden = Vec::from_iter(readable.map(|it| it.new_with(it.new.perm & PERM_WRITE)));
-        servers.change_topics(to, &hidden).await?;
+        to.writer(servers).change_topics(&hidden).await?;
         let queues = |broker: &BrokerMetadata, topic: &TopicConfig, perm| QueueData {
             broker_name: broker.name.clone(),
             perm,
@@ -390,10 +391,10 @@ impl TransferDirection<'_> {
         .await?;
         let closed = transfers.iter().filter(|it| !it.new.is_writable());
         let opened = Vec::from_iter(closed.map(|it| it.new_with(PERM_WRITE)));
-        servers.change_topics(to, &opened).await?;
+        to.writer(servers).change_topics(&opened).await?;
         let open = transfers.iter().filter(|it| it.old.perm != it.old_perm());
         let closed = Vec::from_iter(open.map(|it| with_perm(it.old, it.old_perm())));
-        servers.change_topics(from, &closed).await
+        from.writer(servers).change_topics(&closed).await
     }
 
     async fn is_in_routes(&self, transfer: &TopicTransfer<'_>) -> Result<bool, AdminError> {

@@ -19,16 +19,16 @@ use skua_protocol::request::{
 };
 use skua_protocol::{Command, json};
 
-use super::DrainOptions;
 use super::backlog::static_queues;
 use super::order::{self, QueueLayout};
 use super::readers::{self, ConsumerGroups, ConsumerProgress, OffsetTable, message_type};
 use super::record::{DrainRecord, DrainStage, TopicHandover};
-use super::servers::{BrokerMetadata, BrokerRegistry, PERM_READ_WRITE, with_perm};
 use super::users::BrokerUsers;
 use super::wait::{BlockerKind, DrainBlocker};
+use super::{DrainOptions, with_perm};
 use crate::client::{ClusterClient, each};
 use crate::failure::{AdminError, ServerRole};
+use crate::model::{BrokerMetadata, PERM_READ_WRITE, RegisteredBrokers};
 use crate::table::counted;
 
 /// Clients can fail at another broker if one of these keys is on only at the drained broker.
@@ -61,7 +61,8 @@ async fn request_modes(
     servers: &ClusterClient,
     broker: &BrokerMetadata,
 ) -> Result<Option<MessageRequestModes>, AdminError> {
-    let answer = servers.send_if_known(broker, &GetAllMessageRequestMode {}, Vec::new()).await?;
+    let answer =
+        broker.writer(servers).send_if_known(&GetAllMessageRequestMode {}, Vec::new()).await?;
     answer.map(|answer| answer.json()).transpose()
 }
 
@@ -168,7 +169,7 @@ impl TargetBroker {
         let attributes = topic.attributes.iter().filter(|(name, _)| {
             there.is_none()
                 && !name.starts_with("handled.")
-                && (self.broker.is_skua() || *name != SEND_LIMIT_ATTRIBUTE)
+                && (self.broker.state.is_skua() || *name != SEND_LIMIT_ATTRIBUTE)
         });
         let mut copy = TopicConfig { attributes: as_changes(attributes), perm, ..topic.clone() };
         if let Some(there) =
@@ -202,18 +203,18 @@ impl TargetBroker {
         for (member, users) in &self.users {
             users.create(servers, member).await?;
         }
-        servers.put_groups(&self.broker, &self.groups).await?;
-        for (group, topics) in &source.groups.forbidden_table {
-            let there = self.broker.groups.forbidden_table.get(group);
+        self.broker.writer(servers).put_groups(&self.groups).await?;
+        for (group, topics) in &source.tables.groups.forbidden_table {
+            let there = self.broker.tables.groups.forbidden_table.get(group);
             for topic in topics.keys().filter(|it| there.is_none_or(|all| !all.contains_key(*it))) {
                 let (group, topic) = (group.as_str().into(), topic.as_str().into());
                 let header = UpdateAndGetGroupForbidden { group, topic, readable: Some(false) };
-                servers.send_if_known(&self.broker, &header, Vec::new()).await?;
+                self.broker.writer(servers).send_if_known(&header, Vec::new()).await?;
             }
         }
         let hidden = self.topics.values().map(|it| TopicConfig { perm: 0, ..it.clone() });
         let hidden = hidden.filter(|it| self.broker.topic(&it.topic_name).is_none());
-        servers.put_topics(&self.broker, &Vec::from_iter(hidden)).await?;
+        self.broker.writer(servers).put_topics(&Vec::from_iter(hidden)).await?;
         let topics = progress.groups.keys().filter(|name| source.topic(name).is_some());
         each(topics.map(|topic| self.start_groups(servers, source, topic, progress))).await?;
         if let Some((modes, there)) = modes.zip(request_modes(servers, &self.broker).await?) {
@@ -232,8 +233,9 @@ impl TargetBroker {
             .topics
             .values()
             .filter(|it| it.perm != 0 || self.broker.topic(&it.topic_name).is_some());
-        servers
-            .change_topics(&self.broker, &Vec::from_iter(opened.map(|it| with_perm(it, it.perm))))
+        self.broker
+            .writer(servers)
+            .change_topics(&Vec::from_iter(opened.map(|it| with_perm(it, it.perm))))
             .await
     }
 
@@ -310,7 +312,7 @@ impl<'a> DrainPlan<'a> {
     /// Changes nothing.
     pub(crate) async fn make(
         (servers, options): (&'a ClusterClient, &'a DrainOptions),
-        (registry, source): (&BrokerRegistry, &'a BrokerMetadata),
+        (registry, source): (&RegisteredBrokers, &'a BrokerMetadata),
         readers: &mut ConsumerGroups,
         record: &DrainRecord,
     ) -> Result<Self, AdminError> {
@@ -516,7 +518,7 @@ impl<'a> DrainPlan<'a> {
         let is_used =
             |list: &order::BrokerQueueCounts| list.iter().any(|(it, _)| *it == source.name);
         if !is_used(&writers) {
-            if source.permission() & PERM_WRITE != 0 && topic.write_queue_nums.get() > 0 {
+            if source.state.permission() & PERM_WRITE != 0 && topic.write_queue_nums.get() > 0 {
                 let text = format!("the route of {name} does not have {} yet", source.name);
                 self.postponed.push(DrainBlocker::new(BlockerKind::Topic, text).in_topic(name));
                 return Ok(());
@@ -575,7 +577,7 @@ impl<'a> DrainPlan<'a> {
 
     async fn add_users(&mut self) -> Result<(), AdminError> {
         let Self { servers, source, .. } = *self;
-        if source.is_on("aclEnable") {
+        if source.state.is_on("aclEnable") {
             let text = "The drain cannot copy plain_acl.yml. The other brokers need its accounts.";
             self.notes.push(text.to_owned());
         }
@@ -584,7 +586,8 @@ impl<'a> DrainPlan<'a> {
         for target in &mut self.targets {
             let BrokerMetadata { name, addr: master, members, .. } = &target.broker;
             // The slaves of RocketMQ copy no users.
-            for addr in members.iter().filter(|it| *it == master || !target.broker.is_skua()) {
+            for addr in members.iter().filter(|it| *it == master || !target.broker.state.is_skua())
+            {
                 let Some(there) = BrokerUsers::read(servers, &target.broker, addr).await? else {
                     self.notes.push(format!("{name} at {addr} does not check users."));
                     continue;
@@ -605,7 +608,7 @@ impl<'a> DrainPlan<'a> {
     }
 
     async fn check_grpc_clients(&mut self) -> Result<(), AdminError> {
-        for addr in self.source.members.iter().filter(|_| self.source.is_skua()) {
+        for addr in self.source.members.iter().filter(|_| self.source.state.is_skua()) {
             let mut request = Command::request(&GetBrokerRuntimeInfo {});
             request.fields.push(GRPC_CLIENTS, "true");
             let answer = self.servers.call(addr, request).await?.accepted(ServerRole::Broker)?;
@@ -628,7 +631,7 @@ impl<'a> DrainPlan<'a> {
     /// Producers of a static topic ignore permissions.
     fn check_static_topics(&mut self) {
         let source = self.source;
-        for (topic, mapping) in &source.topics.topic_queue_mapping_detail_map {
+        for (topic, mapping) in &source.tables.topics.topic_queue_mapping_detail_map {
             if static_queues(mapping).any(|parts| parts.last() == Some(&&*source.name)) {
                 let text = format!(
                     "the static topic {topic} writes to {}. Move its queues first with `mqadmin \
@@ -643,11 +646,14 @@ impl<'a> DrainPlan<'a> {
     fn compare_settings(&mut self) {
         let source = self.source;
         for TargetBroker { broker, .. } in &self.targets {
-            let lacking = FEATURE_KEYS.iter().filter(|key| source.is_on(key) && !broker.is_on(key));
+            let lacking = FEATURE_KEYS
+                .iter()
+                .filter(|key| source.state.is_on(key) && !broker.state.is_on(key));
             let mut keys = Vec::from_iter(lacking.map(|key| (*key).to_owned()));
             let levels = "messageDelayLevel";
             keys.extend(
-                (source.config.get(levels) != broker.config.get(levels)).then(|| levels.into()),
+                (source.state.config.get(levels) != broker.state.config.get(levels))
+                    .then(|| levels.into()),
             );
             if !keys.is_empty() {
                 let (own, other, keys) = (&source.name, &broker.name, listed(&keys));
@@ -755,7 +761,7 @@ impl<'a> DrainPlan<'a> {
         for (topic, list) in lists {
             servers.put_value(ORDER_TOPIC_CONFIG, topic, &list).await?;
         }
-        servers.change_topics(source, &closed).await?;
+        source.writer(servers).change_topics(&closed).await?;
         Ok(waits)
     }
 
@@ -769,7 +775,7 @@ impl<'a> DrainPlan<'a> {
 async fn targets(
     servers: &ClusterClient,
     options: &DrainOptions,
-    registry: &BrokerRegistry,
+    registry: &RegisteredBrokers,
     source: &BrokerMetadata,
 ) -> Result<Vec<TargetBroker>, AdminError> {
     if let Some(name) = options.to.as_ref().filter(|name| !registry.contains_key(*name)) {
@@ -782,7 +788,7 @@ async fn targets(
             continue;
         }
         let broker = servers.master(registry, name).await?;
-        if broker.markers().next().is_some()
+        if broker.tables.drain_markers().next().is_some()
             && let Some((record, _)) = DrainRecord::load(servers, &broker).await?
             && record.stage != DrainStage::Drained
             && record.hand_overs.values().any(|it| it.successor == source.name)
@@ -792,8 +798,8 @@ async fn targets(
                 source.name
             )));
         }
-        let is_open = broker.permission() & (PERM_READ | PERM_WRITE) == PERM_READ_WRITE;
-        if broker.markers().next().is_some() || !is_open {
+        let is_open = broker.state.permission() & (PERM_READ | PERM_WRITE) == PERM_READ_WRITE;
+        if broker.tables.drain_markers().next().is_some() || !is_open {
             if is_named {
                 return Err(AdminError::other(format!(
                     "the successor {name} is drained or closed"

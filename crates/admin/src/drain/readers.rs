@@ -10,15 +10,15 @@ use skua_protocol::body::{
 use skua_protocol::names::split_topic_and_group;
 use skua_protocol::names::{self, LITE_PREFIX, LMQ_PREFIX, MESSAGE_TYPE};
 use skua_protocol::request::{
-    GetAllConsumerOffset, GetConsumerConnectionList, GetConsumerRunningInfo, GetMaxOffset,
-    GetMaxOffsetResponse, GetMinOffset, GetMinOffsetResponse, InvokeBrokerToGetConsumerStatus,
+    GetAllConsumerOffset, GetConsumerConnectionList, GetConsumerRunningInfo,
+    InvokeBrokerToGetConsumerStatus,
 };
 
 use super::DrainOptions;
-use super::servers::BrokerMetadata;
 use super::wait::{BlockerKind, DrainBlocker, IgnoredBacklog};
 use crate::client::{self, ClusterClient, each, unless};
 use crate::failure::AdminError;
+use crate::model::BrokerMetadata;
 use crate::offsets::between;
 use crate::table::counted;
 
@@ -73,12 +73,7 @@ pub(crate) async fn queues(
         if queue_id < 0 || queues.contains_key(&queue_id) {
             continue;
         }
-        let min = GetMinOffset { topic: topic.into(), queue_id };
-        let max = GetMaxOffset { topic: topic.into(), queue_id, committed: None };
-        let min: GetMinOffsetResponse = servers.broker(addr, &min).await?.header()?;
-        let max: GetMaxOffsetResponse = servers.broker(addr, &max).await?.header()?;
-        let (min_offset, max_offset) = (min.offset.max(0), max.offset);
-        queues.insert(queue_id, TopicOffset { last_update_timestamp: 0, max_offset, min_offset });
+        queues.insert(queue_id, servers.queue_bounds(addr, topic, queue_id).await?);
     }
     Ok(queues)
 }

@@ -11,9 +11,9 @@ use skua_protocol::body::{PERM_INHERIT, PERM_READ, PERM_WRITE};
 use skua_protocol::json;
 use skua_protocol::names::{DRAIN_GROUP_PREFIX, SKUA_NAMESPACE};
 
-use super::servers::BrokerMetadata;
 use crate::client::ClusterClient;
 use crate::failure::AdminError;
+use crate::model::BrokerMetadata;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

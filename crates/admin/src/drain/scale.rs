@@ -14,11 +14,11 @@ use skua_protocol::request::{GetBrokerMemberGroup, HandOver, RaftControl};
 use skua_protocol::{Millis, json};
 
 use super::plan::{self, listed};
-use super::servers::BrokerMetadata;
 use super::users::BrokerUsers;
 use super::{BrokerDrain, DrainOptions, DrainStatus, POLL_INTERVAL_MS_MIN, duration};
 use crate::client::ClusterClient;
 use crate::failure::AdminError;
+use crate::model::BrokerMetadata;
 use crate::table::counted;
 
 /// A member of a Raft group counts as running if its leader has heard it within this time.
@@ -280,7 +280,7 @@ impl<'a> ClusterScaler<'a> {
         }
         let step = async || {
             let broker = self.broker(name).await?;
-            if broker.is_on("enableDLegerCommitLog") {
+            if broker.state.is_on("enableDLegerCommitLog") {
                 self.set_raft_members(&broker, hosts).await
             } else {
                 self.keep_master(&broker, hosts).await

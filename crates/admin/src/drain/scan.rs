@@ -16,10 +16,10 @@ use skua_protocol::request::{
 use skua_protocol::{Command, Millis};
 
 use super::readers;
-use super::servers::BrokerMetadata;
 use super::wait::{BlockerKind, DrainBlocker};
 use crate::client::ClusterClient;
 use crate::failure::{AdminError, ServerRole};
+use crate::model::BrokerMetadata;
 use crate::survey::wall_clock;
 use crate::table::counted;
 
@@ -54,7 +54,7 @@ impl QueueCursor {
     ) -> Result<i64, AdminError> {
         let next = self.next.get_or_insert(if self.starts_at_end { queue.max_offset } else { 0 });
         *next = queue.min_offset.max(*next);
-        let is_readable = broker.permission() & PERM_READ != 0;
+        let is_readable = broker.state.permission() & PERM_READ != 0;
         for _ in 0..PULLS_PER_SCAN_MAX {
             if *next >= queue.max_offset || !is_readable {
                 break;
@@ -112,7 +112,7 @@ impl TimerState {
         servers: &ClusterClient,
         broker: &BrokerMetadata,
     ) -> Result<Option<Self>, AdminError> {
-        if !broker.is_on("timerWheelEnable") {
+        if !broker.state.is_on("timerWheelEnable") {
             return Ok(None);
         }
         let addr = &*broker.addr;
@@ -127,7 +127,7 @@ impl TimerState {
         // A negative count shows more recalls than messages, and may hide a message.
         let waiting = waiting.ok_or_else(|| unknown("the number of its timers"))?.saturating_abs();
         let mut state = Self { delivered_until: Millis(read_time), counted_until: offset, waiting };
-        if broker.is_on("timerRocksDBEnable") {
+        if broker.state.is_on("timerRocksDBEnable") {
             let now = wall_clock(&runtime).ok_or_else(|| unknown("its time"))?;
             state.delivered_until =
                 state.delivered_until.min(Millis(now).plus(-ROCKSDB_TIMER_GRACE_MS));
@@ -161,7 +161,8 @@ impl TimerScan {
             return Ok(false);
         };
         let queues = readers::queues(servers, &broker.addr, topic, []).await?;
-        let precision = broker.config.get("timerPrecisionMs").and_then(|ms| ms.parse::<i64>().ok());
+        let precision =
+            broker.state.config.get("timerPrecisionMs").and_then(|ms| ms.parse::<i64>().ok());
         let earliest = due.plus(-precision.unwrap_or(1000));
         let stored = queues.values().map(|queue| Millis(queue.last_update_timestamp)).max();
         Ok(stored.is_some_and(|stored| stored < earliest))
@@ -174,7 +175,7 @@ impl TimerScan {
         state: &TimerState,
     ) -> Result<Vec<DrainBlocker>, AdminError> {
         let mut queue = only_queue(servers, broker, TIMER_TOPIC).await?;
-        let has_rocksdb = broker.is_on("timerRocksDBEnable");
+        let has_rocksdb = broker.state.is_on("timerRocksDBEnable");
         if !has_rocksdb {
             queue.min_offset = queue.min_offset.max(queue.max_offset - SCANNED_TIMERS_MAX);
         }
@@ -262,7 +263,7 @@ impl RocksDbTransactions {
         servers: &ClusterClient,
         broker: &BrokerMetadata,
     ) -> Result<(), AdminError> {
-        if !broker.is_on("transRocksDBEnable") {
+        if !broker.state.is_on("transRocksDBEnable") {
             return Ok(());
         }
         let Self { ops, open, last_half, ended, .. } = self;
@@ -285,7 +286,7 @@ impl RocksDbTransactions {
         servers: &ClusterClient,
         broker: &BrokerMetadata,
     ) -> Result<Option<DrainBlocker>, AdminError> {
-        if !broker.is_on("transRocksDBEnable") {
+        if !broker.state.is_on("transRocksDBEnable") {
             return Ok(None);
         }
         let Self { halves, open, last_half, ended, .. } = self;

@@ -2,32 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::de::DeserializeOwned;
 use skua_protocol::body::{AclInfo, UserInfo};
 use skua_protocol::json;
-use skua_protocol::request::{
-    AuthCreateAcl, AuthCreateUser, AuthDeleteAcl, AuthDeleteUser, AuthListAcl, AuthListUser,
-    Request,
-};
+use skua_protocol::request::{AuthCreateAcl, AuthDeleteAcl};
 
-use super::servers::BrokerMetadata;
+use crate::access::{self, AclChange};
 use crate::client::ClusterClient;
 use crate::failure::AdminError;
+use crate::model::BrokerMetadata;
 
 /// Users with their passwords, if the broker shows those. Never print this.
 #[derive(Default)]
 pub(crate) struct BrokerUsers {
     users: Vec<UserInfo>,
     rules: Vec<AclInfo>,
-}
-
-async fn list<T: DeserializeOwned>(
-    servers: &ClusterClient,
-    addr: &str,
-    header: &impl Request,
-) -> Result<Vec<T>, AdminError> {
-    let answer = servers.broker(addr, header).await?;
-    if answer.command.body.is_empty() { Ok(Vec::new()) } else { answer.json() }
 }
 
 impl BrokerUsers {
@@ -37,23 +25,22 @@ impl BrokerUsers {
         broker: &BrokerMetadata,
         addr: &str,
     ) -> Result<Option<Self>, AdminError> {
-        if broker.is_version_4() {
+        if broker.state.software().is_rocketmq_4() {
             return Ok(None);
         }
         // RocketMQ refuses these requests if it has no such table.
         let is_off = |failure: &AdminError| {
-            !broker.is_skua()
+            !broker.state.is_skua()
                 && matches!(failure, AdminError::Refused { .. })
                 && !failure.is_denied()
         };
-        let users = match list(servers, addr, &AuthListUser { filter: None }).await {
-            Err(failure) if is_off(&failure) || broker.is_on("aclEnable") => return Ok(None),
+        let users = match access::users_at(servers, addr).await {
+            Err(failure) if is_off(&failure) || broker.state.is_on("aclEnable") => return Ok(None),
             users => users?,
         };
-        let all = AuthListAcl { subject_filter: None, resource_filter: None };
-        let rules = match list(servers, addr, &all).await {
+        let rules = match access::acls_at(servers, addr).await {
             Err(failure) if is_off(&failure) => Vec::new(),
-            rules => rules?,
+            rules => rules?.0,
         };
         Ok(Some(Self { users, rules }))
     }
@@ -109,8 +96,8 @@ impl BrokerUsers {
         }
         let users = BTreeMap::from_iter(other.users.iter().map(|user| (&user.username, user)));
         for user in self.users.iter().filter(|user| users.get(&user.username) != Some(user)) {
-            let username = user.username.as_deref().map(Into::into);
-            servers.broker(addr, &AuthDeleteUser { username }).await?;
+            let name = user.username.clone().unwrap_or_default();
+            AclChange::DeleteUser(name).apply_at(servers, addr, false).await?;
         }
         Ok(())
     }
@@ -121,8 +108,7 @@ impl BrokerUsers {
         addr: &str,
     ) -> Result<(), AdminError> {
         for user in &self.users {
-            let header = AuthCreateUser { username: user.username.as_deref().map(Into::into) };
-            servers.broker_with(addr, &header, json::to_vec(user)).await?;
+            AclChange::CreateUser(user.clone()).apply_at(servers, addr, false).await?;
         }
         for acl in &self.rules {
             let header = AuthCreateAcl { subject: acl.subject.as_deref().map(Into::into) };

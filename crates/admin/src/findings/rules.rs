@@ -441,7 +441,7 @@ impl<'a> HealthRules<'a> {
         if answer.has_controller() && answer.is_set("allAckInSyncStateSet", "false") {
             self.add_for(&EARLY_ACK, broker);
         }
-        if !answer.runtime.contains_key(names::SKUA_VERSION) {
+        if !answer.is_skua() {
             self.add_for(&FEWER_FACTS, broker);
         }
         if broker.is_master() {

@@ -979,10 +979,10 @@ fn keys_that_do_nothing_or_are_misspelt_are_told() {
     assert_eq!(inert, [(Severity::Note, "config-inert")]);
     // Java's broker uses keys that Skua ignores.
     let java = told_of(|answer| {
-        answer.config.remove("httpPort");
+        answer.runtime.remove(names::SKUA_VERSION);
         set(answer, "serverWorkerThreads", "96");
     });
-    assert_eq!(java, []);
+    assert_eq!(java, [(Severity::Note, "unchecked")]);
 }
 
 #[test]

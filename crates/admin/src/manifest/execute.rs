@@ -1,26 +1,21 @@
 //! Sends the requests of a plan. It stops at the first failure, and says what is done by then.
 
 use skua_protocol::ResponseCode;
-use skua_protocol::body::{
-    GroupsToDelete, RouteData, SubscriptionGroupConfigList, TopicConfigList, TopicList,
-};
+use skua_protocol::body::{GroupsToDelete, RouteData, TopicList};
 use skua_protocol::json::to_vec;
 use skua_protocol::names::{MESSAGE_TYPE, ORDER_TOPIC_CONFIG};
 use skua_protocol::request::{
     DeleteSubscriptionGroup, DeleteSubscriptionGroupList, DeleteTopicInBroker,
-    DeleteTopicInBrokerList, Request, SetMessageRequestMode, UpdateAndCreateSubscriptionGroup,
-    UpdateAndCreateSubscriptionGroupList, UpdateAndCreateTopicList,
+    DeleteTopicInBrokerList, SetMessageRequestMode,
 };
 
 use super::plan::{ApplyPlan, RouteDeletion};
 use super::state::ClusterState;
-use crate::client::{self, CONCURRENT_REQUESTS_MAX, ClusterClient};
+use crate::client::{self, BatchWriter, CONCURRENT_REQUESTS_MAX, ClusterClient};
 use crate::failure::AdminError;
 use crate::table::number;
 use crate::topics;
 
-/// The names in one request. A broker must be able to answer within the time limit of a call.
-const BATCH_SIZE: usize = 500;
 /// Each deletion waits for the broker's disk.
 const DELETION_BATCH_SIZE: usize = 50;
 
@@ -78,8 +73,9 @@ impl<'a> PlanExecutor<'a> {
         let cluster = self.cluster;
         let brokers =
             state.brokers.iter().filter_map(|it| Some((it, plan.requests.get(it.name())?)));
-        let brokers =
-            Vec::from_iter(brokers.map(|(it, requests)| (it.name(), it.addr.as_str(), requests)));
+        let brokers = Vec::from_iter(brokers.map(|(it, requests)| {
+            (it.name(), BatchWriter::new(cluster, &it.addr, it.state.software()), requests)
+        }));
         // A broker would set the flag of an ordered topic again while its list exists.
         let (removed, written): (Vec<_>, Vec<_>) =
             plan.order_lists.iter().partition(|it| it.1.is_empty());
@@ -88,37 +84,17 @@ impl<'a> PlanExecutor<'a> {
             cluster.remove_value(ORDER_TOPIC_CONFIG, topic).await
         })
         .await?;
-        for &(name, addr, requests) in &brokers {
+        for (name, writer, requests) in &brokers {
+            let addr = writer.addr;
             self.begin("saved groups", name);
-            let body = |all: &[_]| {
-                to_vec(&SubscriptionGroupConfigList { group_config_list: all.to_vec() })
-            };
-            let rest = self
-                .batches(
-                    addr,
-                    &UpdateAndCreateSubscriptionGroupList {},
-                    requests.groups.chunks(BATCH_SIZE),
-                    body,
-                )
-                .await?;
-            let header = UpdateAndCreateSubscriptionGroup {};
-            self.each(rest, async |it| cluster.broker_with(addr, &header, to_vec(it)).await)
-                .await?;
+            self.counted(writer, writer.put_groups(&requests.groups).await)?;
             self.begin("saved forbidden topics", name);
             self.each(&requests.forbidden, async |it| cluster.broker(addr, it).await).await?;
         }
-        for &(name, addr, requests) in &brokers {
+        for (name, writer, requests) in &brokers {
+            let addr = writer.addr;
             self.begin("saved topics", name);
-            let body = |all: &[_]| to_vec(&TopicConfigList { topic_config_list: all.to_vec() });
-            let rest = self
-                .batches(
-                    addr,
-                    &UpdateAndCreateTopicList::default(),
-                    requests.topics.chunks(BATCH_SIZE),
-                    body,
-                )
-                .await?;
-            self.each(rest, async |it| cluster.put_topic(addr, it).await).await?;
+            self.counted(writer, writer.put_topics(&requests.topics).await)?;
             self.begin("saved pop modes", name);
             let header = SetMessageRequestMode {};
             self.each(&requests.modes, async |it| {
@@ -138,39 +114,38 @@ impl<'a> PlanExecutor<'a> {
             })
             .await?;
         }
-        for &(name, addr, requests) in &brokers {
+        for (name, writer, requests) in &brokers {
+            let addr = writer.addr;
             self.begin(DELETED_TOPICS_LABEL, name);
             let body =
                 |all: &[_]| to_vec(&TopicList { broker_addr: None, topic_list: all.to_vec() });
-            let rest = self
-                .batches(
-                    addr,
-                    &DeleteTopicInBrokerList {},
-                    requests.deleted_topics.chunks(DELETION_BATCH_SIZE),
-                    body,
-                )
-                .await?;
-            self.each(rest, async |it| {
-                cluster.broker(addr, &DeleteTopicInBroker { topic: it.as_str().into() }).await
-            })
-            .await?;
+            let send_one = async |it: &String| {
+                cluster
+                    .broker(addr, &DeleteTopicInBroker { topic: it.as_str().into() })
+                    .await
+                    .map(drop)
+            };
+            let batches = requests.deleted_topics.chunks(DELETION_BATCH_SIZE);
+            self.counted(
+                writer,
+                writer.send(batches, &DeleteTopicInBrokerList {}, body, send_one).await,
+            )?;
             self.begin("deleted groups", name);
             let body = |all: &[_]| {
                 to_vec(&GroupsToDelete { group_name_list: all.to_vec(), clean_offset: true })
             };
-            let rest = self
-                .batches(
-                    addr,
-                    &DeleteSubscriptionGroupList {},
-                    requests.deleted_groups.chunks(DELETION_BATCH_SIZE),
-                    body,
-                )
-                .await?;
-            let header = |name: &str| DeleteSubscriptionGroup {
-                group_name: name.into(),
-                clean_offset: Some(true),
+            let send_one = async |it: &String| {
+                let header = DeleteSubscriptionGroup {
+                    group_name: it.as_str().into(),
+                    clean_offset: Some(true),
+                };
+                cluster.broker(addr, &header).await.map(drop)
             };
-            self.each(rest, async |it| cluster.broker(addr, &header(it)).await).await?;
+            let batches = requests.deleted_groups.chunks(DELETION_BATCH_SIZE);
+            self.counted(
+                writer,
+                writer.send(batches, &DeleteSubscriptionGroupList {}, body, send_one).await,
+            )?;
         }
         self.begin("deleted routes", NAME_SERVERS_LABEL);
         self.delete_routes(&Vec::from_iter(&plan.routes)).await?;
@@ -206,24 +181,14 @@ impl<'a> PlanExecutor<'a> {
         Ok(())
     }
 
-    /// Sends lists of items. Returns the items that must be sent one by one, because the broker does not
-    /// know the request for lists.
-    async fn batches<'t, T>(
+    /// Counts the items that `writer` has sent, also before a failure.
+    fn counted(
         &mut self,
-        addr: &str,
-        header: &impl Request,
-        mut batches: std::slice::Chunks<'t, T>,
-        body: impl Fn(&[T]) -> Vec<u8>,
-    ) -> Result<Vec<&'t T>, AdminError> {
-        while let Some(batch) = batches.next() {
-            match self.cluster.broker_with(addr, header, body(batch)).await {
-                Err(failure) if failure.is_code(ResponseCode::RequestCodeNotSupported) => {
-                    return Ok(batch.iter().chain(batches.flatten()).collect());
-                }
-                answer => answer.map(|_| self.count(batch.len()))?,
-            }
-        }
-        Ok(Vec::new())
+        writer: &BatchWriter<'_>,
+        result: Result<(), AdminError>,
+    ) -> Result<(), AdminError> {
+        self.count(writer.take_done());
+        result
     }
 
     async fn delete_routes(

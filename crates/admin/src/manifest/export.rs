@@ -4,14 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skua_protocol::body::{BrokerData, PERM_READ};
 
-use super::spec::{BrokerSoftware, ResourceSpec, UserSpec};
+use super::spec::{ResourceSpec, UserSpec};
 use super::state::{ClusterState, order_entries};
 use super::{BrokerNotes, Manifest, ManifestEntries, ManifestEntry, Placement, ResourceKind};
+use crate::model::Software;
 
 /// The topics, groups or users of one broker.
 struct SpecsByName<'a, S> {
     broker: &'a BrokerData,
-    software: BrokerSoftware,
+    software: Software,
     specs: &'a BTreeMap<String, S>,
 }
 
@@ -25,7 +26,7 @@ pub(crate) fn manifest(
     let clusters = BTreeSet::from_iter(state.brokers.iter().map(|it| it.data.cluster.as_str()));
     let (mut topics, mut groups, mut users) = (Vec::new(), Vec::new(), Vec::new());
     for own in &state.brokers {
-        let (broker, software) = (&own.data, own.software);
+        let (broker, software) = (&own.data, own.state.software());
         if !own.is_draining {
             topics.push(SpecsByName { broker, software, specs: &own.topics });
             groups.push(SpecsByName { broker, software, specs: &own.groups });

@@ -10,23 +10,19 @@ use skua_protocol::ResponseCode;
 use skua_protocol::attributes::{self, AttributeError, Attributes, TOPIC_ATTRIBUTES};
 use skua_protocol::body::{
     MessageQueue, MessageRequestMode, MessageRequestModeConfig, SubscriptionGroupConfig,
-    TopicConfig, TopicOffset, TopicStats,
+    TopicConfig, TopicStats,
 };
 use skua_protocol::names::{RETRY_PREFIX, dlq_topic, retry_topic};
-use skua_protocol::request::{
-    GetMaxOffset, GetMaxOffsetResponse, GetMinOffset, GetMinOffsetResponse,
-    UpdateAndGetGroupForbidden,
-};
+use skua_protocol::request::UpdateAndGetGroupForbidden;
 
-use super::spec::{
-    BrokerSoftware, GroupSpec, ResourceSpec, RuleKey, RuleSpec, TopicSpec, UserSpec,
-};
-use super::state::{BrokerReplica, BrokerState, ClusterState, order_entries};
+use super::spec::{GroupSpec, ResourceSpec, RuleKey, RuleSpec, TopicSpec, UserSpec};
+use super::state::{BrokerReplica, BrokerResources, ClusterState, order_entries};
 use super::{BrokerNotes, Manifest, ManifestEntries, entry_for, flow};
 use crate::access::{self, AclChange as UserChange};
 use crate::client::route::master_addr;
 use crate::client::{self, ClusterClient};
 use crate::failure::AdminError;
+use crate::model::Software;
 use crate::table::{counted, joined, one_line};
 use crate::{groups, offsets, stored, topics};
 
@@ -198,15 +194,15 @@ impl<'a> ApplyPlan<'a> {
         self.show((PlanAction::Delete, kind, name), broker, Vec::new()).count(messages);
     }
 
-    fn requests_of(&mut self, broker: &'a BrokerState) -> &mut BrokerRequests {
+    fn requests_of(&mut self, broker: &'a BrokerResources) -> &mut BrokerRequests {
         self.requests.entry(broker.name()).or_default()
     }
 
     /// The settings as the broker would keep them. Warns of those that it cannot keep.
-    fn fit<S: ResourceSpec>(&mut self, broker: &BrokerState, wanted: &S, old: Option<&S>) -> S {
-        let new = wanted.fitted(broker.software, old);
-        if broker.software != BrokerSoftware::Skua {
-            for (key, ..) in new.differences(&wanted.fitted(BrokerSoftware::Skua, old)) {
+    fn fit<S: ResourceSpec>(&mut self, broker: &BrokerResources, wanted: &S, old: Option<&S>) -> S {
+        let new = wanted.fitted(broker.state.software(), old);
+        if !broker.state.is_skua() {
+            for (key, ..) in new.differences(&wanted.fitted(Software::Skua, old)) {
                 let text = format!(
                     "this version of RocketMQ cannot keep `{key}` of some {}s, so they differ there.",
                     S::NOUN
@@ -228,7 +224,7 @@ struct ApplyPlanner<'a> {
 
 /// A change of a topic that is harmless only if no message waits in some queues.
 struct RiskyTopicChange<'a> {
-    broker: &'a BrokerState,
+    broker: &'a BrokerResources,
     topic: &'a str,
     queues: Range<i32>,
     harm: &'static str,
@@ -246,7 +242,7 @@ impl<'a> ApplyPlanner<'a> {
     /// The names in `have` that the file does not want on this broker, if they are to be deleted.
     fn surplus<S: ResourceSpec>(
         &mut self,
-        broker: &BrokerState,
+        broker: &BrokerResources,
         have: impl Iterator<Item = &'a String>,
         entries: &ManifestEntries<S>,
         drained: &BTreeSet<String>,
@@ -416,7 +412,7 @@ impl<'a> ApplyPlanner<'a> {
     /// Plans the request, or returns why the broker would refuse it.
     fn put_topic(
         &mut self,
-        broker: &'a BrokerState,
+        broker: &'a BrokerResources,
         name: &str,
         old: Option<&TopicSpec>,
         new: &TopicSpec,
@@ -437,7 +433,7 @@ impl<'a> ApplyPlanner<'a> {
             other => other.to_string(),
         })?;
         let becomes_mixed = asked.values().any(|value| value == attributes::MESSAGE_TYPE_MIXED);
-        if becomes_mixed && broker.is_on("enableMixedMessageType") == Some(false) {
+        if becomes_mixed && broker.state.is_set("enableMixedMessageType", "false") {
             return Err("the type mixed needs enableMixedMessageType=true".to_owned());
         }
         if new.0.write_queue_nums.get() > new.0.read_queue_nums.get() {
@@ -533,7 +529,7 @@ impl<'a> ApplyPlanner<'a> {
     }
 
     /// Whether a broker has a topic after the changes.
-    fn will_have(&self, broker: &BrokerState, topic: &str) -> bool {
+    fn will_have(&self, broker: &BrokerResources, topic: &str) -> bool {
         let Some(entries) = &self.manifest.topics else { return broker.has_topic(topic) };
         if self.state.handed_over.contains(topic) {
             return broker.has_topic(topic);
@@ -547,7 +543,7 @@ impl<'a> ApplyPlanner<'a> {
 
     fn put_group(
         &mut self,
-        broker: &'a BrokerState,
+        broker: &'a BrokerResources,
         name: &str,
         old: Option<&GroupSpec>,
         new: &GroupSpec,
@@ -807,12 +803,12 @@ impl<'a> ApplyPlanner<'a> {
     /// Counts the retries of pops, which brokers delete by themselves with a topic or a group.
     async fn pop_retries(&mut self) -> Result<(), AdminError> {
         let (cluster, plan) = (self.cluster, &mut self.plan);
-        for broker in self.state.active().filter(|it| it.software != BrokerSoftware::RocketMq4) {
+        for broker in self.state.active().filter(|it| !it.state.software().is_rocketmq_4()) {
             let Some(requests) = plan.requests.get(broker.name()) else { continue };
             let [mut deleted, groups] = [&requests.deleted_topics, &requests.deleted_groups]
                 .map(|names| BTreeSet::from_iter(names.iter().map(String::as_str)));
-            let is_skua = broker.software == BrokerSoftware::Skua;
-            let clears = broker.is_on("clearRetryTopicWhenDeleteTopic") != Some(false);
+            let is_skua = broker.state.is_skua();
+            let clears = !broker.state.is_set("clearRetryTopicWhenDeleteTopic", "false");
             for (retries, group, topic) in broker.pop_retry_topics() {
                 let (kind, name) = if deleted.contains(topic) {
                     (TopicSpec::NOUN, topic)
@@ -849,7 +845,7 @@ impl<'a> ApplyPlanner<'a> {
     /// Plans the deletion of routes, and checks that all name servers can take their changes.
     async fn routes(&mut self) -> Result<(), AdminError> {
         let (cluster, plan) = (self.cluster, &mut self.plan);
-        let mut losers = BTreeMap::<&String, Vec<&BrokerState>>::new();
+        let mut losers = BTreeMap::<&String, Vec<&BrokerResources>>::new();
         for broker in self.state.active() {
             for topic in plan.requests.get(broker.name()).iter().flat_map(|it| &it.deleted_topics) {
                 losers.entry(topic).or_default().push(broker);
@@ -921,24 +917,13 @@ async fn has_password(
 /// The bounds of all queues of a topic. RocketMQ lists only the write queues by itself.
 async fn queue_stats(
     cluster: &ClusterClient,
-    broker: &BrokerState,
+    broker: &BrokerResources,
     name: &str,
 ) -> Result<TopicStats, AdminError> {
     let mut stats = cluster.topic_stats(&broker.addr, name).await?;
     let count = broker.topics.get(name).map_or(0, |topic| topic.0.read_queue_nums.get());
     for queue_id in i32::try_from(stats.offset_table.len()).unwrap_or(count)..count {
-        let first =
-            cluster.broker(&broker.addr, &GetMinOffset { topic: name.into(), queue_id }).await?;
-        let end = GetMaxOffset { topic: name.into(), queue_id, committed: None };
-        let bounds = TopicOffset {
-            min_offset: first.header::<GetMinOffsetResponse>()?.offset.max(0),
-            max_offset: cluster
-                .broker(&broker.addr, &end)
-                .await?
-                .header::<GetMaxOffsetResponse>()?
-                .offset,
-            last_update_timestamp: 0,
-        };
+        let bounds = cluster.queue_bounds(&broker.addr, name, queue_id).await?;
         let queue = MessageQueue {
             topic: name.to_owned(),
             broker_name: broker.name().to_owned(),
@@ -972,7 +957,7 @@ async fn unread(
 /// The topics that are deleted with a group, their messages, and the group's connected consumers.
 async fn group_use(
     cluster: &ClusterClient,
-    broker: &BrokerState,
+    broker: &BrokerResources,
     name: &str,
 ) -> Result<(Vec<String>, i64, usize), AdminError> {
     let mut own = vec![retry_topic(name), dlq_topic(name)];

@@ -17,19 +17,12 @@ use skua_protocol::names::{self, MESSAGE_TYPE, SEND_LIMIT_ATTRIBUTE, SystemTopic
 
 use super::members::{self, YamlMapping};
 use crate::access::{self, AclRule};
+use crate::model::Software;
 use crate::topics::{self, DEFAULT_QUEUE_COUNT, TopicPermission};
 
 const INT_RANGE: std::ops::RangeInclusive<i32> = i32::MIN..=i32::MAX;
 const LONG_RANGE: std::ops::RangeInclusive<i64> = i64::MIN..=i64::MAX;
 const QUEUE_COUNT_RANGE: std::ops::RangeInclusive<i32> = 0..=QueueCount::MAX;
-
-/// The program of a broker, which decides the settings that it can keep.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum BrokerSoftware {
-    Skua,
-    RocketMq5,
-    RocketMq4,
-}
 
 pub(crate) trait ResourceSpec: Clone + Default + PartialEq {
     const NOUN: &'static str;
@@ -42,7 +35,7 @@ pub(crate) trait ResourceSpec: Clone + Default + PartialEq {
     fn settings(&self) -> Vec<(&'static str, Value)>;
 
     /// These settings as a broker would keep them. `old` has its present settings.
-    fn fitted(&self, _software: BrokerSoftware, _old: Option<&Self>) -> Self {
+    fn fitted(&self, _software: Software, _old: Option<&Self>) -> Self {
         self.clone()
     }
 
@@ -188,7 +181,7 @@ impl ResourceSpec for TopicSpec {
         ]
     }
 
-    fn fitted(&self, software: BrokerSoftware, old: Option<&Self>) -> Self {
+    fn fitted(&self, software: Software, old: Option<&Self>) -> Self {
         let mut new = self.0.clone();
         if let Some(Self(old)) = old {
             new.perm = new.perm & PERM_BITS | old.perm & !PERM_BITS;
@@ -202,9 +195,9 @@ impl ResourceSpec for TopicSpec {
             }
         }
         match software {
-            BrokerSoftware::Skua => {}
-            BrokerSoftware::RocketMq5 => drop(new.attributes.remove(SEND_LIMIT_ATTRIBUTE)),
-            BrokerSoftware::RocketMq4 => new.attributes.clear(),
+            Software::Skua => {}
+            _ if software.is_rocketmq_4() => new.attributes.clear(),
+            Software::RocketMq(_) => drop(new.attributes.remove(SEND_LIMIT_ATTRIBUTE)),
         }
         Self(new)
     }
@@ -381,8 +374,8 @@ impl ResourceSpec for GroupSpec {
         ]
     }
 
-    fn fitted(&self, software: BrokerSoftware, _: Option<&Self>) -> Self {
-        if software != BrokerSoftware::RocketMq4 {
+    fn fitted(&self, software: Software, _: Option<&Self>) -> Self {
+        if !software.is_rocketmq_4() {
             return self.clone();
         }
         let own = &self.config;

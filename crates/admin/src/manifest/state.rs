@@ -4,25 +4,25 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skua_protocol::ResponseCode;
 use skua_protocol::body::{
-    BrokerData, MessageRequestMode, MessageRequestModes, PERM_READ, TopicList,
+    BrokerData, MessageRequestMode, MessageRequestModes, PERM_READ, SubscriptionGroupTable,
+    TopicConfigSerializeWrapper,
 };
-use skua_protocol::names::{
-    DRAIN_GROUP_PREFIX, MASTER_ID, ORDER_TOPIC_CONFIG, RETRY_PREFIX, SKUA_VERSION, SystemTopics,
-};
-use skua_protocol::request::{GetAllMessageRequestMode, GetSystemTopicListFromBroker};
+use skua_protocol::names::{MASTER_ID, ORDER_TOPIC_CONFIG, RETRY_PREFIX, SystemTopics};
+use skua_protocol::request::GetAllMessageRequestMode;
 
-use super::spec::{BrokerSoftware, GroupSpec, RuleSpec, TopicSpec, UserSpec};
+use super::spec::{GroupSpec, RuleSpec, TopicSpec, UserSpec};
 use super::{BrokerNotes, ResourceKind};
 use crate::client::{self, ClusterClient, route};
 use crate::failure::AdminError;
+use crate::model::{BrokerState, BrokerTables};
 use crate::{access, topics};
 
 /// The chosen brokers of a cluster.
 #[derive(Default)]
 pub(crate) struct ClusterState {
-    pub brokers: Vec<BrokerState>,
+    pub brokers: Vec<BrokerResources>,
     /// The other brokers of the same clusters, without their users. No plan changes them.
-    pub others: Vec<BrokerState>,
+    pub others: Vec<BrokerResources>,
     /// The names of the other brokers that could not be read.
     pub silent_others: Vec<String>,
     /// The queue lists of ordered topics at each name server that has answered.
@@ -38,13 +38,12 @@ pub(crate) struct ClusterState {
 }
 
 /// The master of a broker name, and the users of all its members.
-pub(crate) struct BrokerState {
+pub(crate) struct BrokerResources {
     pub data: BrokerData,
     pub addr: String,
-    pub software: BrokerSoftware,
+    pub state: BrokerState,
     /// A drain changes the topics of this broker, so they must not be copied or changed.
     pub is_draining: bool,
-    config: BTreeMap<String, String>,
     pub topics: BTreeMap<String, TopicSpec>,
     pub static_topics: BTreeSet<String>,
     /// The topics of the system and of groups. Some of them may not exist.
@@ -73,7 +72,7 @@ impl ClusterState {
         kinds: &[ResourceKind],
     ) -> Result<Self, AdminError> {
         let read = brokers.iter().map(async |broker| {
-            BrokerState::read(cluster, broker, all, kinds).await.map_err(|failure| {
+            BrokerResources::read(cluster, broker, all, kinds).await.map_err(|failure| {
                 AdminError::other(format!(
                     "cannot read {}: {}",
                     broker.broker_name,
@@ -102,7 +101,7 @@ impl ClusterState {
         // Brokers copy the flag from these lists. RocketMQ 4 has no other way to set it.
         for broker in state.brokers.iter_mut().chain(&mut state.others) {
             for (name, TopicSpec(config)) in &mut broker.topics {
-                config.order &= broker.software != BrokerSoftware::RocketMq4;
+                config.order &= !broker.state.software().is_rocketmq_4();
                 config.order |= state.order_lists.iter().any(|list| list.contains_key(name));
             }
         }
@@ -116,8 +115,9 @@ impl ClusterState {
             self.brokers.iter().any(|it| it.data.cluster == other.cluster)
                 && self.brokers.iter().all(|it| it.name() != other.broker_name)
         }));
-        let read =
-            others.iter().map(|it| BrokerState::read(cluster, it, all, &[ResourceKind::Topics]));
+        let read = others
+            .iter()
+            .map(|it| BrokerResources::read(cluster, it, all, &[ResourceKind::Topics]));
         for (data, read) in others.iter().zip(client::several(read).await) {
             match read {
                 Ok(broker) => self.others.push(broker),
@@ -143,12 +143,12 @@ impl ClusterState {
     }
 
     /// The chosen brokers and the others.
-    pub(crate) fn known(&self) -> impl Iterator<Item = &BrokerState> {
+    pub(crate) fn known(&self) -> impl Iterator<Item = &BrokerResources> {
         self.brokers.iter().chain(&self.others)
     }
 
     /// The brokers whose topics and groups the file describes.
-    pub(crate) fn active(&self) -> impl Iterator<Item = &BrokerState> {
+    pub(crate) fn active(&self) -> impl Iterator<Item = &BrokerResources> {
         self.brokers.iter().filter(|broker| !broker.is_draining)
     }
 
@@ -164,7 +164,7 @@ impl ClusterState {
                     note(&format!("{topic} is a static topic, which only mqadmin manages."));
                 }
             }
-            if kinds.contains(&ResourceKind::Users) && broker.is_on("aclEnable") == Some(true) {
+            if kinds.contains(&ResourceKind::Users) && broker.state.is_on("aclEnable") {
                 note("the accounts of plain_acl.yml are left out. Copy that file to change them.");
             }
             for member in broker.members.iter().filter(|it| !it.shows_rules) {
@@ -176,14 +176,9 @@ impl ClusterState {
     }
 }
 
-impl BrokerState {
+impl BrokerResources {
     pub(crate) fn name(&self) -> &str {
         &self.data.broker_name
-    }
-
-    /// The value of a boolean configuration key, if the broker has the key.
-    pub(crate) fn is_on(&self, key: &str) -> Option<bool> {
-        self.config.get(key)?.parse().ok()
     }
 
     async fn read(
@@ -193,20 +188,11 @@ impl BrokerState {
         kinds: &[ResourceKind],
     ) -> Result<Self, AdminError> {
         let addr = route::master_addr(data).ok_or_else(|| AdminError::other("it has no master"))?;
-        let runtime = cluster.runtime(addr).await?;
-        let software = match runtime.get("brokerVersion").and_then(|it| it.parse().ok()) {
-            _ if runtime.contains_key(SKUA_VERSION) => BrokerSoftware::Skua,
-            Some(version) if client::ROCKETMQ_4_VERSIONS.contains(&version) => {
-                BrokerSoftware::RocketMq4
-            }
-            _ => BrokerSoftware::RocketMq5,
-        };
         let mut state = Self {
             data: data.clone(),
             addr: addr.to_owned(),
-            software,
+            state: BrokerState::read(cluster, addr).await?,
             is_draining: false,
-            config: cluster.broker_config(addr).await?,
             topics: BTreeMap::new(),
             static_topics: BTreeSet::new(),
             system_topics: BTreeSet::new(),
@@ -214,8 +200,11 @@ impl BrokerState {
             members: Vec::new(),
         };
         if kinds != [ResourceKind::Users] {
-            state.read_topics(cluster, all).await?;
-            state.read_groups(cluster).await?;
+            let tables = BrokerTables::read(cluster, addr).await?;
+            state.is_draining = tables.drain_markers().next().is_some();
+            state.system_topics.extend(tables.system_topics);
+            state.add_topics(tables.topics, all);
+            state.add_groups(cluster, tables.groups).await?;
         }
         for (id, addr) in data.broker_addrs.iter().filter(|_| kinds.contains(&ResourceKind::Users))
         {
@@ -233,19 +222,12 @@ impl BrokerState {
         Ok(state)
     }
 
-    async fn read_topics(
-        &mut self,
-        cluster: &ClusterClient,
-        all: &[BrokerData],
-    ) -> Result<(), AdminError> {
-        let own = cluster.broker(&self.addr, &GetSystemTopicListFromBroker {}).await?;
-        self.system_topics.extend(own.json::<TopicList>()?.topic_list);
+    fn add_topics(&mut self, table: TopicConfigSerializeWrapper, all: &[BrokerData]) {
         // A broker can have the topics of other broker names, if its store is a copy.
         for broker in all {
             let topics = SystemTopics::new(&broker.cluster, &broker.broker_name, None);
             self.system_topics.extend(topics.iter().map(str::to_owned));
         }
-        let table = cluster.topics(&self.addr).await?;
         self.static_topics.extend(table.topic_queue_mapping_detail_map.into_keys());
         for (name, config) in table.topic_config_table {
             if TopicSpec::is_system(&name) || self.system_topics.contains(&name) {
@@ -254,13 +236,14 @@ impl BrokerState {
                 self.topics.insert(name, TopicSpec::of(config));
             }
         }
-        Ok(())
     }
 
-    async fn read_groups(&mut self, cluster: &ClusterClient) -> Result<(), AdminError> {
-        let mut table = cluster.groups(&self.addr).await?;
+    async fn add_groups(
+        &mut self,
+        cluster: &ClusterClient,
+        mut table: SubscriptionGroupTable,
+    ) -> Result<(), AdminError> {
         for (name, config) in table.subscription_group_table {
-            self.is_draining |= name.starts_with(DRAIN_GROUP_PREFIX);
             let mut group = GroupSpec::of(config);
             let topics = table.forbidden_table.remove(&name).into_iter().flatten();
             group.forbidden.extend(topics.filter(|it| it.1 & PERM_READ != 0).map(|it| it.0));
@@ -268,7 +251,7 @@ impl BrokerState {
                 self.groups.insert(name, group);
             }
         }
-        if self.software == BrokerSoftware::RocketMq4 {
+        if self.state.software().is_rocketmq_4() {
             return Ok(());
         }
         let modes = cluster.broker(&self.addr, &GetAllMessageRequestMode {}).await?;

@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 use skua_config::ServerRole;
 
-use super::inventory::{self, BrokerReplica, ClusterInventory, ReplicaSet, ServerInfo};
+use super::inventory::{BrokerReplica, ClusterInventory, ReplicaSet, ServerInfo};
 use super::keys::ConfigCompatibility;
 use super::state::POP_KV_ENABLE_KEY;
+use crate::model::{Software, parse_version};
 use crate::table::counted;
 use crate::text::version_name;
 
@@ -201,9 +202,12 @@ impl MigrationFindings {
             self.add_if(goes_on_alone, Compatibility::Differs, subject, text);
             return self.add(Compatibility::Moves, subject, "runs Skua already");
         }
-        let version = member.version.map_or("a version that it does not name".into(), |it| {
-            format!("RocketMQ {}.{}.{}", it.0, it.1, it.2)
-        });
+        let version = match member.software {
+            Software::RocketMq(Some((major, minor, patch))) => {
+                format!("RocketMQ {major}.{minor}.{patch}")
+            }
+            _ => "a version that it does not name".to_owned(),
+        };
         if member.is_supported() {
             self.add(Compatibility::Moves, subject, format!("runs {version}"));
         } else {
@@ -278,8 +282,7 @@ impl MigrationFindings {
         for ((language, version), ids) in &facts.clients {
             let name = version_name(*version);
             // The clients in other languages send numbers that are not their own versions.
-            let is_old =
-                language == "JAVA" && inventory::version(&name).is_none_or(|it| it < (4, 9, 0));
+            let is_old = language == "JAVA" && parse_version(&name).is_none_or(|it| it < (4, 9, 0));
             let verdict = if is_old { Compatibility::Differs } else { Compatibility::Moves };
             let count = counted(ids.len() as i64, "client");
             by_verdict.entry(verdict).or_default().push(format!("{language} {name} ({count})"));

@@ -16,13 +16,11 @@ use super::keys::{self, ConfigCompatibility};
 use super::state::ServerProperties;
 use crate::client::{self, ClusterClient};
 use crate::failure::{ACCOUNT_ADVICE, AdminError, ServerRole};
+use crate::model::{Software, Version};
 use crate::survey::{self, ClusterSnapshot, QueryKind, SnapshotCollector, SnapshotScope};
 
 /// RocketMQ's proxies are consumers in this group.
 const PROXY_GROUP: &str = "CID_DefaultHeartBeatSyncerTopic";
-
-/// Major, minor and patch version.
-pub(crate) type Version = (u32, u32, u32);
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ClusterInventory {
@@ -75,8 +73,7 @@ pub(crate) struct BrokerReplica {
     pub id: i64,
     pub addr: String,
     pub config: BTreeMap<String, String>,
-    /// `None` for Skua, and if the broker does not name its version.
-    pub version: Option<Version>,
+    pub software: Software,
     pub log_bytes: u64,
     /// Users and rules, each as a text.
     pub access: BTreeSet<String>,
@@ -104,20 +101,19 @@ impl BrokerReplica {
     }
 
     pub(crate) fn is_skua(&self) -> bool {
-        self.config().is_of_skua()
+        self.software.is_skua()
     }
 
     pub(crate) fn is_before(&self, version: Version) -> bool {
-        self.version.is_some_and(|own| own < version)
+        self.software.is_rocketmq_before(version)
     }
 
     pub(crate) fn is_supported(&self) -> bool {
-        self.is_skua() || self.version.is_some_and(|it| ((4, 9, 0)..(5, 6, 0)).contains(&it))
+        self.is_skua() || self.is_before((5, 6, 0)) && !self.is_before((4, 9, 0))
     }
 
-    /// Whether it obeys `plain_acl.yml`. RocketMQ has ignored the key since 5.3.3.
     pub(crate) fn has_plain_acl(&self) -> bool {
-        self.config().is_on("aclEnable") && self.is_before((5, 3, 3))
+        self.config().is_on("aclEnable") && self.software.is_rocketmq_with_plain_acl()
     }
 
     pub(crate) fn ignores_plain_acl(&self) -> bool {
@@ -389,20 +385,14 @@ async fn member(
         id: broker.key.id,
         addr: broker.addr.clone(),
         config: answer.config.clone(),
+        software: answer.software(),
         log_bytes: offset("commitLogMaxOffset").saturating_sub(offset("commitLogMinOffset")),
         access: answer.access.clone().unwrap_or_default(),
         ..BrokerReplica::default()
     };
     if !member.is_skua() {
-        member.version = answer.runtime.get("brokerVersionDesc").and_then(|name| version(name));
         member.out_of_reach =
             ServerProperties(&answer.config).out_of_reach(cluster, &broker.addr).await?;
     }
     Ok(member)
-}
-
-/// Reads a name such as `V4_9_8`.
-pub(crate) fn version(name: &str) -> Option<Version> {
-    let mut parts = name.strip_prefix('V')?.split('_').map(|part| part.parse().ok());
-    Some((parts.next()??, parts.next()??, parts.next()??))
 }

@@ -36,11 +36,6 @@ impl<'a> ServerProperties<'a> {
         self.get(key)?.parse().ok()
     }
 
-    /// Only Skua's brokers have this key.
-    pub fn is_of_skua(self) -> bool {
-        self.0.contains_key("slaveRefill")
-    }
-
     /// RocketMQ ignores `V2`.
     pub fn has_v2_tables(self) -> bool {
         self.get("configManagerVersion") == Some("v2")

@@ -3,9 +3,10 @@ use std::collections::BTreeMap;
 use skua_config::Properties;
 use skua_protocol::body::{ReplicaIdentity, ReplicasInfo, TopicConfig};
 
-use super::inventory::{BrokerReplica, ControllerGroup, ReplicaSet, ServerInfo, Version};
+use super::inventory::{BrokerReplica, ControllerGroup, ReplicaSet, ServerInfo};
 use super::steps::StepAction;
 use super::*;
+use crate::model::{Software, Version};
 
 const V4: Option<Version> = Some((4, 9, 8));
 const V5: Option<Version> = Some((5, 5, 0));
@@ -35,7 +36,7 @@ fn set(name: &str, members: &[(Option<Version>, &str)]) -> ReplicaSet {
         id,
         addr: format!("{name}:{id}"),
         config: keys(&format!("{}{own}", rewritten(*version))),
-        version: *version,
+        software: version.map_or(Software::Skua, |it| Software::RocketMq(Some(it))),
         ..BrokerReplica::default()
     };
     ReplicaSet {

@@ -6,12 +6,13 @@ use std::sync::Arc;
 
 use skua_protocol::Millis;
 use skua_protocol::body::{
-    AbandonedTransactions, Connection, ConsumeStats, ConsumerConnection, FilterMiss, GroupSummary,
-    HaRuntimeInfo, LastMinuteCounts, LostBroker, PERM_READ, PERM_WRITE, RaftStatus, ReplicasInfo,
-    RetentionState, StuckQueue, SubscriptionGroupConfig, SubscriptionSet, TieredState, TopicConfig,
+    Connection, ConsumeStats, ConsumerConnection, FilterMiss, GroupSummary, LastMinuteCounts,
+    LostBroker, ReplicasInfo, StuckQueue, SubscriptionGroupConfig, SubscriptionSet, TopicConfig,
     TopicStats, TopicSummary,
 };
 use skua_protocol::names::{self, MASTER_ID};
+
+pub(crate) use crate::model::{BrokerState, ClockSkew};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ClusterSnapshot {
@@ -184,14 +185,6 @@ pub(crate) struct BrokerRegistry {
     pub certificate_end: Option<i64>,
 }
 
-/// A server's clock, compared with the clock of this machine.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct ClockSkew {
-    pub ahead_ms: i64,
-    /// The error of `ahead_ms` is at most this large.
-    pub error_ms: i64,
-}
-
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct BrokerKey {
     pub cluster: String,
@@ -224,150 +217,6 @@ pub(crate) struct BrokerQueryError {
     pub cause: String,
     /// The broker runs, but refuses the account.
     pub is_denied: bool,
-}
-
-/// The state of a broker. A missing answer is empty here, and is a [`FailedQuery`].
-#[derive(Clone, Debug, Default)]
-pub(crate) struct BrokerState {
-    /// The time of this machine at half of the wait for `runtime`.
-    pub asked_at: Millis,
-    pub clock: Option<ClockSkew>,
-    pub runtime: BTreeMap<String, String>,
-    pub config: BTreeMap<String, String>,
-    pub ha: Option<HaRuntimeInfo>,
-    /// The group that elects its master, as this member sees it. Only Skua tells this.
-    pub raft: Option<RaftStatus>,
-    /// Users and access rules, each as a text. `None` if there are none, or without the right.
-    pub access: Option<BTreeSet<String>>,
-    /// Bytes per second by which the log grows, if the broker does not tell its retention.
-    pub growth: Option<f64>,
-    /// The few metrics that are not in `runtime`.
-    pub metrics: BTreeMap<String, f64>,
-    /// The reasons if the broker is not ready, from `runtime` or from `/ready`.
-    pub not_ready: Vec<String>,
-}
-
-impl BrokerState {
-    pub(crate) fn number(&self, key: &str) -> Option<f64> {
-        self.runtime.get(key)?.trim().parse().ok()
-    }
-
-    pub(crate) fn setting(&self, key: &str) -> Option<&str> {
-        self.config.get(key).map(String::as_str)
-    }
-
-    pub(crate) fn is_set(&self, key: &str, value: &str) -> bool {
-        self.setting(key).is_some_and(|given| given.eq_ignore_ascii_case(value))
-    }
-
-    /// True if the broker says that it has this name and id now.
-    pub(crate) fn claims(&self, key: &BrokerKey) -> bool {
-        let is_configured = self.setting("brokerId") == Some(&key.id.to_string());
-        // An elected master may have another id in its settings.
-        let has_id = match &self.ha {
-            Some(ha) if ha.master => key.id == MASTER_ID,
-            Some(_) => key.id != MASTER_ID && is_configured,
-            None => is_configured,
-        };
-        has_id && self.setting("brokerName") == Some(&key.name)
-    }
-
-    /// True if the broker is in a Raft group.
-    pub(crate) fn elects(&self) -> bool {
-        self.is_set("enableDLegerCommitLog", "true")
-    }
-
-    pub(crate) fn has_controller(&self) -> bool {
-        self.is_set("enableControllerMode", "true")
-    }
-
-    /// True for Skua, because RocketMQ's brokers do not have the key `httpPort`.
-    pub(crate) fn is_skua(&self) -> bool {
-        self.config.contains_key("httpPort")
-    }
-
-    /// `Skua 0.3.0` or `RocketMQ 5.5.0`.
-    pub(crate) fn version(&self) -> Option<String> {
-        match self.runtime.get(names::SKUA_VERSION) {
-            Some(version) => Some(format!("Skua {version}")),
-            None if self.is_skua() => Some("Skua".to_owned()),
-            None => self.runtime.get("brokerVersionDesc").map(|version| {
-                format!("RocketMQ {}", version.trim_start_matches('V').replace('_', "."))
-            }),
-        }
-    }
-
-    /// The bits of `brokerPermission` that a drain leaves. An unknown value counts as reading and writing.
-    pub(crate) fn permission(&self) -> i32 {
-        self.runtime
-            .get(names::PERMISSION_KEY)
-            .map(String::as_str)
-            .or(self.setting("brokerPermission"))
-            .and_then(|it| it.parse().ok())
-            .unwrap_or(PERM_READ | PERM_WRITE)
-    }
-
-    /// The milliseconds since a send last failed, by reason.
-    pub(crate) fn failed_sends(&self) -> BTreeMap<String, i64> {
-        let told = self.runtime.get(names::FAILED_SENDS_KEY);
-        told.and_then(|told| serde_json::from_str(told).ok()).unwrap_or_default()
-    }
-
-    pub(crate) fn given_up(&self) -> Option<AbandonedTransactions> {
-        serde_json::from_str(self.runtime.get(names::ABANDONED_TRANSACTIONS_KEY)?).ok()
-    }
-
-    /// `tieredStoreUrl` without its options, because each broker may have its own way to the bucket. It is
-    /// empty without an object store, and `None` if the settings are unknown.
-    pub(crate) fn object_store(&self) -> Option<&str> {
-        let url = self.setting("tieredStoreUrl").unwrap_or_default();
-        let (bucket, _) = url.split_once('?').unwrap_or((url, ""));
-        (!self.config.is_empty()).then(|| bucket.trim_end_matches('/'))
-    }
-
-    /// `None` if the broker has no object store.
-    pub(crate) fn tiered(&self) -> Option<TieredState> {
-        serde_json::from_str(self.runtime.get(names::TIERED_STATE_KEY)?).ok()
-    }
-
-    /// The use of the disk with its limits. If the broker does not tell them, they come from its
-    /// settings and from `growth`.
-    pub(crate) fn retention(&self) -> Option<RetentionState> {
-        if let Some(told) = self.runtime.get(names::RETENTION_STATE_KEY) {
-            return serde_json::from_str(told).ok();
-        }
-        let used = self.number("commitLogDiskRatio").filter(|ratio| *ratio >= 0.0)? * 100.0;
-        let limit = |key, usual| self.setting(key).and_then(|it| it.parse().ok()).unwrap_or(usual);
-        let refused: u8 = limit("diskSpaceWarningLevelRatio", 90).min(90);
-        let early = Some(limit("diskSpaceCleanForciblyRatio", 85).min(85))
-            .filter(|_| !self.is_set("cleanFileForciblyEnable", "false"));
-        let seconds_until = |percent: u8| {
-            let total = total_bytes(self.runtime.get("commitLogDirCapacity")?)?;
-            let left = total * (f64::from(percent) - used).max(0.0) / 100.0;
-            self.growth.filter(|rate| *rate > 0.0).map(|rate| (left / rate) as u64)
-        };
-        Some(RetentionState {
-            used_percent: Some(used.round() as u8),
-            expired_above_percent: limit("diskMaxUsedSpaceRatio", 75),
-            early_above_percent: early,
-            refused_above_percent: refused,
-            deletes_early: early.is_some_and(|early| used > early.into()),
-            refuses_sends: used > refused.into(),
-            bytes_per_second: self.growth.unwrap_or(0.0) as u64,
-            early_in_seconds: early.and_then(seconds_until),
-            refused_in_seconds: seconds_until(refused),
-            ..RetentionState::default()
-        })
-    }
-}
-
-/// Reads `Total : 252.0 GiB, Free : 236.4 GiB.`
-fn total_bytes(text: &str) -> Option<f64> {
-    let text = text.strip_prefix("Total : ")?.split(',').next()?;
-    let (number, unit) = text.split_once(' ')?;
-    let units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
-    let power = units.iter().position(|known| *known == unit)?;
-    Some(number.parse::<f64>().ok()? * 1024_f64.powi(i32::try_from(power).ok()?))
 }
 
 /// The broker that was asked.

@@ -61,7 +61,8 @@ pub(crate) fn run(args: &MigratePrepareArgs, mut settings: Settings) -> anyhow::
     restrict_backup(&args.config);
     let prepared = skua_admin::block_on(async {
         let source = SourceBroker::connect(&settings).await.context("nothing was changed")?;
-        if source.config().is_of_skua() {
+        let runs_skua = source.cluster.runs_skua(&source.addr).await.map_err(explain);
+        if runs_skua.context("nothing was changed")? {
             return Ok(None);
         }
         source.check(&mut settings).await.context("nothing was changed")?;
