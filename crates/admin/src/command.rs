@@ -15,6 +15,7 @@ use skua_protocol::request::Request;
 
 use crate::client::dry_run::DryRun;
 use crate::client::{ClusterClient, route};
+use crate::deletion::Deletion;
 use crate::failure::AdminError;
 use crate::options::{OptionSpec, ParsedOptions, UsageError};
 
@@ -209,6 +210,13 @@ impl<'a> CommandContext<'a> {
             Some(addr) => Ok(vec![addr.to_owned()]),
             None => route::members_of(&self.cluster.info().await?, self.required("c")?),
         }
+    }
+
+    /// Fails unless a deletion in this cluster can be whole.
+    pub(crate) async fn deletion(&self, cluster: &str) -> Result<Deletion<'_>, AdminError> {
+        let info = self.cluster.info().await?;
+        let brokers = Vec::from_iter(route::brokers_of(&info, cluster)?.into_iter().cloned());
+        Deletion::in_clusters(&self.cluster, &brokers).await
     }
 
     /// Sends one request to each of `addrs` and prints `sentence` for each that accepted it.

@@ -23,6 +23,8 @@ pub enum AdminError {
     Unreadable { addr: String, request: &'static str, cause: String },
     #[error("{0}")]
     Other(String),
+    #[error("nothing was changed: {0}")]
+    Unchanged(String),
     #[error("{path}: {cause}")]
     File { path: String, cause: std::io::Error },
     #[error("{path}:{line}: {cause}")]
@@ -79,6 +81,14 @@ impl AdminError {
                 format!("{addr} refuses: {} (code {code})", one_line(remark))
             }
             other => other.to_string(),
+        }
+    }
+
+    /// Says that this failure came before the first change.
+    pub(crate) fn unchanged(self) -> Self {
+        match self {
+            Self::Unchanged(_) | Self::Setting { .. } => self,
+            other => Self::Unchanged(other.plain()),
         }
     }
 

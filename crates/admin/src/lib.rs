@@ -13,6 +13,7 @@ mod commands;
 pub mod completion;
 pub mod console;
 mod dead_letters;
+mod deletion;
 pub mod demo;
 pub mod doctor;
 pub mod drain;

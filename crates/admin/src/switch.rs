@@ -156,7 +156,7 @@ async fn check_takeover(
     slave: &str,
     other_slaves: &[&String],
 ) -> Result<(), AdminError> {
-    let refuse = |why: String| Err(AdminError::other(format!("nothing was changed: {why}")));
+    let refuse = |why: String| Err(AdminError::Unchanged(why));
     let (old, new) =
         (BrokerState::read(cluster, master).await?, BrokerState::read(cluster, slave).await?);
     if !new.is_skua() {

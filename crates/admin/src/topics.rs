@@ -1,16 +1,14 @@
-//! Changes and deletes topics, for the command line and the console.
+//! Creates and changes topics, for the command line and the console.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 
 use clap::ValueEnum;
 use skua_protocol::QueueCount;
 use skua_protocol::attributes::Attributes;
-use skua_protocol::body::{BrokerData, PERM_READ, PERM_WRITE, RouteData, TopicConfig, TopicStats};
+use skua_protocol::body::{PERM_READ, PERM_WRITE, RouteData, TopicConfig, TopicStats};
 use skua_protocol::names::{MESSAGE_TYPE, ORDER_TOPIC_CONFIG, SEND_LIMIT_ATTRIBUTE};
-use skua_protocol::request::{DeleteTopicInBroker, DeleteTopicInNamesrv};
 
-use crate::client::{ClusterClient, ROUTE_RETRY_DELAY, route};
+use crate::client::{ClusterClient, ROUTE_RETRY_DELAY};
 use crate::commands::topic::merge_order;
 use crate::failure::AdminError;
 use crate::offsets::between;
@@ -131,34 +129,4 @@ pub(crate) async fn update_order(
     let Some(old) = cluster.value(ORDER_TOPIC_CONFIG, topic).await? else { return Ok(()) };
     let new = merge_order(&old, broker, &format!("{broker}:{queues}"));
     if new == old { Ok(()) } else { cluster.put_value(ORDER_TOPIC_CONFIG, topic, &new).await }
-}
-
-/// Deletes a topic from the brokers of its route, then from the name servers.
-pub(crate) async fn remove(
-    cluster: &ClusterClient,
-    topic: &str,
-    brokers: &[BrokerData],
-) -> Result<(), AdminError> {
-    cluster.require_all_servers(brokers).await?;
-    for addr in brokers.iter().filter_map(route::master_addr) {
-        cluster.broker(addr, &DeleteTopicInBroker { topic: topic.into() }).await?;
-    }
-    remove_routes(cluster, topic, brokers.iter().map(|broker| broker.cluster.as_str())).await?;
-    if cluster.value(ORDER_TOPIC_CONFIG, topic).await?.is_some() {
-        cluster.remove_value(ORDER_TOPIC_CONFIG, topic).await?;
-    }
-    Ok(())
-}
-
-/// Deletes the routes of a topic to all brokers of these clusters, at every name server.
-pub(crate) async fn remove_routes<'a>(
-    cluster: &ClusterClient,
-    topic: &str,
-    clusters: impl Iterator<Item = &'a str>,
-) -> Result<(), AdminError> {
-    for name in BTreeSet::from_iter(clusters) {
-        let header = DeleteTopicInNamesrv { topic: topic.into(), cluster_name: Some(name.into()) };
-        cluster.every_namesrv(&header).await?;
-    }
-    Ok(())
 }

@@ -14,7 +14,7 @@ mod runtime;
 pub(crate) mod unique_id;
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -24,7 +24,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::de::DeserializeOwned;
 use skua_config::Properties;
 use skua_protocol::ResponseCode;
-use skua_protocol::body::{BrokerData, KvTable};
+use skua_protocol::body::KvTable;
 use skua_protocol::record::Message;
 use skua_protocol::request::{GetBrokerConfig, GetBrokerRuntimeInfo, GetKvConfig, Request};
 use skua_protocol::request_code::ServerKind;
@@ -392,61 +392,6 @@ impl ClusterClient {
     ) -> Result<Vec<ServerResponse>, AdminError> {
         let asked = self.name_servers()?.iter().map(|at| self.namesrv_at(at, header, Bytes::new()));
         several(asked).await.into_iter().collect()
-    }
-
-    /// Fails unless a deletion at these brokers can be whole. It needs their masters and all name
-    /// servers. A broker of their clusters that is gone could bring the deleted thing back.
-    pub(crate) async fn require_all_servers(
-        &self,
-        brokers: &[BrokerData],
-    ) -> Result<(), AdminError> {
-        route::require_masters(brokers)?;
-        let refuse = |why: String| Err(AdminError::other(format!("nothing was changed: {why}")));
-        let is_chosen = |cluster: &str| brokers.iter().any(|it| it.cluster == cluster);
-        let mut first = None;
-        for addr in self.name_servers()? {
-            let info = match self.info_at(addr).await {
-                Ok(info) => info,
-                Err(failure) => {
-                    return refuse(format!(
-                        "{}. Start this name server, or leave it out of the list of name servers",
-                        failure.plain()
-                    ));
-                }
-            };
-            let listed = info.broker_addr_table.into_values().filter(|it| is_chosen(&it.cluster));
-            let names = BTreeSet::from_iter(listed.map(|it| it.broker_name));
-            let (other, expected) = first.get_or_insert_with(|| (addr, names.clone()));
-            if let Some(name) = names.symmetric_difference(expected).next() {
-                return refuse(format!(
-                    "only one of the name servers {other} and {addr} lists the broker {name}. Try \
-                     again when it has registered at both"
-                ));
-            }
-        }
-        match self.gone_broker(is_chosen).await? {
-            Some(name) => refuse(format!(
-                "the broker {name} is gone. Start it, or run `skua cluster forget {name}` if it will \
-                 not return"
-            )),
-            None => Ok(()),
-        }
-    }
-
-    /// A broker name of the chosen clusters that a name server has lost, and that has no other member.
-    /// RocketMQ's name servers do not remember such brokers.
-    pub(crate) async fn gone_broker(
-        &self,
-        is_chosen: impl Fn(&str) -> bool,
-    ) -> Result<Option<String>, AdminError> {
-        let registered = self.info().await?.broker_addr_table;
-        let known = all(self.name_servers()?.iter().map(|addr| self.known_brokers(addr))).await;
-        let gone =
-            known.into_iter().flatten().flatten().flat_map(|known| known.lost).find(|lost| {
-                (lost.cluster.is_empty() || is_chosen(&lost.cluster))
-                    && !registered.contains_key(&lost.broker_name)
-            });
-        Ok(gone.map(|lost| lost.broker_name))
     }
 }
 

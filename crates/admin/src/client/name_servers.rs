@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use skua_protocol::body::{ClusterInfo, KnownBrokers, KvTable, QueueData, RouteData, TopicList};
+use skua_protocol::body::{
+    ClusterInfo, KnownBrokers, KvTable, LostBroker, QueueData, RouteData, TopicList,
+};
 use skua_protocol::request::{
     DeleteKvConfig, ForgetBroker, GetAllTopicListFromNameServer, GetBrokerClusterInfo,
     GetKnownBrokers, GetKvConfig, GetKvConfigResponse, GetKvListByNamespace, GetRouteInfoByTopic,
@@ -11,7 +13,7 @@ use skua_protocol::request::{
 };
 use skua_protocol::{ResponseCode, json};
 
-use super::{ClusterClient, ServerResponse, each, unless};
+use super::{ClusterClient, ServerResponse, all, each, unless};
 use crate::failure::AdminError;
 
 fn route_request(topic: &str) -> GetRouteInfoByTopic {
@@ -82,6 +84,28 @@ impl ClusterClient {
     ) -> Result<Option<KnownBrokers>, AdminError> {
         let answer = self.namesrv_at(addr, &GetKnownBrokers {}, Bytes::new()).await;
         unless(ResponseCode::RequestCodeNotSupported, answer.and_then(|answer| answer.json()))
+    }
+
+    /// The brokers that any name server has lost. A name server that does not answer is left out.
+    pub(crate) async fn lost_brokers(&self) -> Result<Vec<LostBroker>, AdminError> {
+        let known = all(self.name_servers()?.iter().map(|addr| self.known_brokers(addr))).await;
+        let mut lost = Vec::from_iter(known.into_iter().flatten().flatten().flat_map(|it| it.lost));
+        lost.sort_by_key(|it| (it.broker_name.clone(), it.address.clone()));
+        lost.dedup_by_key(|it| (it.broker_name.clone(), it.address.clone()));
+        Ok(lost)
+    }
+
+    /// A broker name of the chosen clusters that a name server has lost, and that has no other member.
+    pub(crate) async fn gone_broker(
+        &self,
+        is_chosen: impl Fn(&str) -> bool,
+    ) -> Result<Option<String>, AdminError> {
+        let registered = self.info().await?.broker_addr_table;
+        let gone = self.lost_brokers().await?.into_iter().find(|lost| {
+            (lost.cluster.is_empty() || is_chosen(&lost.cluster))
+                && !registered.contains_key(&lost.broker_name)
+        });
+        Ok(gone.map(|lost| lost.broker_name))
     }
 
     /// Makes a name server forget the lost brokers of a name, or only the one that had `broker_addr`.

@@ -35,7 +35,7 @@ pub fn master_addr(broker: &BrokerData) -> Option<&str> {
 pub(crate) fn require_masters(brokers: &[BrokerData]) -> Result<(), AdminError> {
     let lacks = brokers.iter().find(|broker| master_addr(broker).is_none());
     lacks.map_or(Ok(()), |broker| {
-        Err(AdminError::other(format!("nothing was changed: {} has no master", broker.broker_name)))
+        Err(AdminError::Unchanged(format!("{} has no master", broker.broker_name)))
     })
 }
 

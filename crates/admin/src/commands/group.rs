@@ -189,6 +189,10 @@ async fn delete_group(context: &CommandContext<'_>) -> Result<(), AdminError> {
         clean_offset: Some(context.truth("r")?.unwrap_or(false)),
     };
     let cluster = context.get("c");
+    let deletion = match cluster {
+        Some(cluster) => Some(context.deletion(cluster).await?),
+        None => None,
+    };
     for addr in context.masters().await? {
         context.cluster.broker(&addr, &header).await?;
         let place = match cluster {
@@ -199,9 +203,9 @@ async fn delete_group(context: &CommandContext<'_>) -> Result<(), AdminError> {
         context
             .print(&SuccessMessage::new(sentence).with("group", group).with("brokerAddr", addr))?;
     }
-    if let Some(cluster) = cluster {
+    if let Some(deletion) = deletion {
         for name in [retry_topic(group), dlq_topic(group)] {
-            topic::delete(&context.cluster, &name, cluster).await?;
+            deletion.topic_without_order_list(&name).await?;
         }
     }
     Ok(())

@@ -10,9 +10,9 @@ use skua_protocol::body::{
 };
 use skua_protocol::json;
 use skua_protocol::names::ORDER_TOPIC_CONFIG;
-use skua_protocol::request::{DeleteTopicInBroker, DeleteTopicInNamesrv, UpdateAndCreateTopicList};
+use skua_protocol::request::UpdateAndCreateTopicList;
 
-use crate::client::{self, route};
+use crate::client::route;
 use crate::command::{CommandContext, ErrorPolicy, SubCommand, SuccessMessage};
 use crate::failure::AdminError;
 use crate::options::{OptionSpec, alternative, flag, required, value};
@@ -299,25 +299,11 @@ async fn update_topic_perm(context: &CommandContext<'_>) -> Result<(), AdminErro
 async fn delete_topic(context: &CommandContext<'_>) -> Result<(), AdminError> {
     let topic = context.required("t")?;
     let cluster = context.required("c")?;
-    delete(&context.cluster, topic, cluster).await?;
+    context.deletion(cluster).await?.topic_without_order_list(topic).await?;
     let sentence = format!("delete topic [{topic}] from cluster [{cluster}] success.");
     context.print(&SuccessMessage::new(sentence).with("topic", topic).with("cluster", cluster))?;
     let sentence = format!("delete topic [{topic}] from NameServer success.");
     context.print(&SuccessMessage::new(sentence).with("topic", topic))
-}
-
-/// Deletes `topic` from every master of `cluster`, then from the name servers.
-pub(crate) async fn delete(
-    servers: &client::ClusterClient,
-    topic: &str,
-    cluster: &str,
-) -> Result<(), AdminError> {
-    let info = servers.info().await?;
-    for addr in route::masters_of(&info, cluster)? {
-        servers.broker(&addr, &DeleteTopicInBroker { topic: topic.into() }).await?;
-    }
-    let header = DeleteTopicInNamesrv { topic: topic.into(), cluster_name: Some(cluster.into()) };
-    servers.every_namesrv(&header).await.map(drop)
 }
 
 /// One line for each topic and each of its consumer groups.

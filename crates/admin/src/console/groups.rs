@@ -15,6 +15,7 @@ use super::lists::group_row;
 use super::metrics::GroupMetrics;
 use super::{DeleteRequest, LatestMeasurements, QueryParams, changed_meanwhile, leading, topics};
 use crate::client::{ClusterClient, several};
+use crate::deletion::Deletion;
 use crate::failure::AdminError;
 use crate::groups::{self, configs};
 use crate::offsets::{self, OffsetResetEffect, between};
@@ -253,7 +254,7 @@ pub(crate) async fn delete(
     let name = deletion.confirmed()?;
     existing(cluster, name).await?;
     let all = Vec::from_iter(cluster.info().await?.broker_addr_table.into_values());
-    groups::remove(cluster, name, &all).await?;
+    Deletion::in_clusters(cluster, &all).await?.group(name).await?;
     Ok(json!({}))
 }
 

@@ -9,9 +9,10 @@ use super::lists::{group_row, topic_row};
 use super::metrics::TopicMetrics;
 use super::{DeleteRequest, LatestMeasurements, changed_meanwhile};
 use crate::client::{self, ClusterClient, route};
+use crate::deletion::Deletion;
 use crate::failure::AdminError;
 use crate::survey::kind_of;
-use crate::topics::{max_rate, messages_in, remove, update_order, wait_for_route};
+use crate::topics::{max_rate, messages_in, update_order, wait_for_route};
 
 const QUEUES_MAX: i32 = 4096;
 /// Maximum number of groups on the page of a topic, those with the most lag.
@@ -210,6 +211,7 @@ pub(crate) async fn delete(
     deletion: DeleteRequest,
 ) -> Result<Value, AdminError> {
     let name = deletion.confirmed()?;
-    remove(cluster, name, &cluster.route(name).await?.broker_datas).await?;
+    let brokers = cluster.route(name).await?.broker_datas;
+    Deletion::in_clusters(cluster, &brokers).await?.topic(name).await?;
     Ok(json!({}))
 }

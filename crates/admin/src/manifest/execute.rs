@@ -1,23 +1,18 @@
 //! Sends the requests of a plan. It stops at the first failure, and says what is done by then.
 
 use skua_protocol::ResponseCode;
-use skua_protocol::body::{GroupsToDelete, RouteData, TopicList};
+use skua_protocol::body::RouteData;
 use skua_protocol::json::to_vec;
 use skua_protocol::names::{MESSAGE_TYPE, ORDER_TOPIC_CONFIG};
-use skua_protocol::request::{
-    DeleteSubscriptionGroup, DeleteSubscriptionGroupList, DeleteTopicInBroker,
-    DeleteTopicInBrokerList, SetMessageRequestMode,
-};
+use skua_protocol::request::SetMessageRequestMode;
 
 use super::plan::{ApplyPlan, RouteDeletion};
 use super::state::ClusterState;
 use crate::client::{self, BatchWriter, CONCURRENT_REQUESTS_MAX, ClusterClient};
+use crate::deletion::Deletion;
 use crate::failure::AdminError;
 use crate::table::number;
 use crate::topics;
-
-/// Each deletion waits for the broker's disk.
-const DELETION_BATCH_SIZE: usize = 50;
 
 const DELETED_TOPICS_LABEL: &str = "deleted topics";
 const NAME_SERVERS_LABEL: &str = "the name servers";
@@ -114,41 +109,16 @@ impl<'a> PlanExecutor<'a> {
             })
             .await?;
         }
-        for (name, writer, requests) in &brokers {
-            let addr = writer.addr;
-            self.begin(DELETED_TOPICS_LABEL, name);
-            let body =
-                |all: &[_]| to_vec(&TopicList { broker_addr: None, topic_list: all.to_vec() });
-            let send_one = async |it: &String| {
-                cluster
-                    .broker(addr, &DeleteTopicInBroker { topic: it.as_str().into() })
-                    .await
-                    .map(drop)
-            };
-            let batches = requests.deleted_topics.chunks(DELETION_BATCH_SIZE);
-            self.counted(
-                writer,
-                writer.send(batches, &DeleteTopicInBrokerList {}, body, send_one).await,
-            )?;
-            self.begin("deleted groups", name);
-            let body = |all: &[_]| {
-                to_vec(&GroupsToDelete { group_name_list: all.to_vec(), clean_offset: true })
-            };
-            let send_one = async |it: &String| {
-                let header = DeleteSubscriptionGroup {
-                    group_name: it.as_str().into(),
-                    clean_offset: Some(true),
-                };
-                cluster.broker(addr, &header).await.map(drop)
-            };
-            let batches = requests.deleted_groups.chunks(DELETION_BATCH_SIZE);
-            self.counted(
-                writer,
-                writer.send(batches, &DeleteSubscriptionGroupList {}, body, send_one).await,
-            )?;
+        if let Some(deletion) = &plan.deletion {
+            for (name, writer, requests) in &brokers {
+                self.begin(DELETED_TOPICS_LABEL, name);
+                self.counted(writer, deletion.topics_at(writer, &requests.deleted_topics).await)?;
+                self.begin("deleted groups", name);
+                self.counted(writer, deletion.groups_at(writer, &requests.deleted_groups).await)?;
+            }
+            self.begin("deleted routes", NAME_SERVERS_LABEL);
+            self.delete_routes(deletion, &Vec::from_iter(&plan.routes)).await?;
         }
-        self.begin("deleted routes", NAME_SERVERS_LABEL);
-        self.delete_routes(&Vec::from_iter(&plan.routes)).await?;
         // The next command of a script needs the routes.
         for &(name, _, requests) in &brokers {
             let Some(topic) = requests.topics.last() else { continue };
@@ -193,6 +163,7 @@ impl<'a> PlanExecutor<'a> {
 
     async fn delete_routes(
         &mut self,
+        deletion: &Deletion<'_>,
         routes: &[(&String, &RouteDeletion)],
     ) -> Result<(), AdminError> {
         let cluster = self.cluster;
@@ -210,8 +181,7 @@ impl<'a> PlanExecutor<'a> {
         let delete = async |topic: &str, RouteDeletion { clusters, kept }: &RouteDeletion| {
             // Every broker is tried after a failure too, because its route may be gone by then.
             let clusters = clusters.iter().map(String::as_str);
-            let (mut result, mut count) =
-                (topics::remove_routes(cluster, topic, clusters).await, 0);
+            let (mut result, mut count) = (deletion.routes(topic, clusters).await, 0);
             for addr in kept {
                 result =
                     result.and(register(addr, topic).await.map(|has| count += usize::from(has)));

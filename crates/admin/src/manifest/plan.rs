@@ -21,6 +21,7 @@ use super::{BrokerNotes, Manifest, ManifestEntries, entry_for, flow};
 use crate::access::{self, AclChange as UserChange};
 use crate::client::route::master_addr;
 use crate::client::{self, ClusterClient};
+use crate::deletion::Deletion;
 use crate::failure::AdminError;
 use crate::model::Software;
 use crate::table::{counted, joined, one_line};
@@ -111,6 +112,8 @@ pub(crate) struct ApplyPlan<'a> {
     /// The new queue lists of ordered topics. An empty list is removed.
     pub order_lists: BTreeMap<String, String>,
     pub routes: BTreeMap<String, RouteDeletion>,
+    /// Set if the plan deletes topics or groups, and may do that.
+    pub deletion: Option<Deletion<'a>>,
 }
 
 impl<'a> ApplyPlan<'a> {
@@ -888,11 +891,21 @@ impl<'a> ApplyPlanner<'a> {
             }
             plan.routes.insert(topic.clone(), RouteDeletion { clusters, kept });
         }
+        let deletes =
+            |it: &BrokerRequests| !it.deleted_topics.is_empty() || !it.deleted_groups.is_empty();
+        if plan.requests.values().any(deletes) {
+            let brokers = Vec::from_iter(self.state.brokers.iter().map(|it| it.data.clone()));
+            match Deletion::at_brokers(cluster, &brokers).await {
+                Err(AdminError::Unchanged(why)) => {
+                    plan.refusals.add(format!("Deletions need all servers: {why}."));
+                }
+                checked => plan.deletion = Some(checked?),
+            }
+        }
         if let Some(cause) = &self.state.silent_name_server
-            && !(plan.routes.is_empty() && plan.order_lists.is_empty())
+            && !plan.order_lists.is_empty()
         {
-            plan.refusals
-                .add(format!("Deletions and ordered topics need all name servers: {cause}"));
+            plan.refusals.add(format!("Ordered topics need all name servers: {cause}"));
         }
         Ok(())
     }

@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::json;
-use skua_protocol::body::{BrokerData, KnownBrokers, LostBroker};
-use skua_protocol::request::GetKnownBrokers;
+use skua_protocol::body::{BrokerData, LostBroker};
 
 use super::lookup::unknown;
 use super::{CliContext, ConfirmArgs, ConfirmationKind};
@@ -89,9 +88,7 @@ struct RegisteredBrokers {
 impl RegisteredBrokers {
     async fn read(tool: &CliContext) -> Result<Self, AdminError> {
         let registered = tool.brokers().await?;
-        let known = tool.cluster.namesrv(&GetKnownBrokers {}).await;
-        let known = known.and_then(|answer| answer.json::<KnownBrokers>());
-        Ok(Self { registered, lost: known.map(|known| known.lost).unwrap_or_default() })
+        Ok(Self { registered, lost: tool.cluster.lost_brokers().await? })
     }
 
     fn clusters(&self) -> BTreeSet<&String> {
@@ -122,12 +119,12 @@ impl RegisteredBrokers {
     }
 
     /// The brokers of the selection. Without one, these are the clusters that the `placements` of a
-    /// file name. Fails if one of their brokers is gone.
+    /// file name. The second value is a broker name of the selection that is gone.
     fn select(
         &self,
         selection: &BrokerSelection,
         placements: &[&Placement],
-    ) -> Result<Vec<BrokerData>, AdminError> {
+    ) -> Result<(Vec<BrokerData>, Option<&String>), AdminError> {
         let cluster = selection.cluster.clone().map_or(Placement::Everywhere, Placement::Cluster);
         let chosen = match &selection.broker[..] {
             [] => cluster.clone(),
@@ -148,20 +145,23 @@ impl RegisteredBrokers {
             let named = self.clusters_of(placements);
             brokers.retain(|broker| named.contains(&broker.cluster));
         }
-        for LostBroker { broker_name: name, cluster, .. } in &self.lost {
+        let gone = self.lost.iter().find(|LostBroker { broker_name: name, cluster, .. }| {
             let is_chosen = match &chosen {
                 Placement::Brokers(names) => names.contains(name),
                 _ => cluster.is_empty() || brokers.iter().any(|it| it.cluster == *cluster),
             };
-            if is_chosen && self.registered.iter().all(|it| it.broker_name != *name) {
-                return Err(AdminError::other(format!(
-                    "the broker {name} is gone. Start it, or choose the others with --broker, or run \
-                     `skua cluster forget {name}` if it will not return"
-                )));
-            }
-        }
-        Ok(brokers)
+            is_chosen && self.registered.iter().all(|it| it.broker_name != *name)
+        });
+        Ok((brokers, gone.map(|lost| &lost.broker_name)))
     }
+}
+
+fn refuse_gone(name: Option<&String>) -> Result<(), AdminError> {
+    let Some(name) = name else { return Ok(()) };
+    Err(AdminError::other(format!(
+        "the broker {name} is gone. Start it, or choose the others with --broker, or run `skua \
+         cluster forget {name}` if it will not return"
+    )))
 }
 
 fn file_failure(path: &Path) -> impl Fn(io::Error) -> AdminError {
@@ -214,7 +214,8 @@ fn write_passwords(users: &mut ManifestEntries<UserSpec>, folder: &Path) -> Resu
 
 pub(super) async fn export(tool: &CliContext, args: &ExportArgs) -> Result<(), AdminError> {
     let (brokers, kinds) = (RegisteredBrokers::read(tool).await?, &args.selection.only);
-    let chosen = brokers.select(&args.selection, &[&Placement::Everywhere])?;
+    let (chosen, gone) = brokers.select(&args.selection, &[&Placement::Everywhere])?;
+    refuse_gone(gone)?;
     let mut state = ClusterState::read(&tool.cluster, &chosen, &brokers.registered, kinds).await?;
     if args.passwords.is_none() {
         let members = state.brokers.iter_mut().flat_map(|broker| &mut broker.members);
@@ -327,7 +328,11 @@ impl ApplyArgs {
             )));
         }
         let mut placements = Vec::from_iter(placements.into_keys());
-        let chosen = brokers.select(&self.selection, &placements)?;
+        let (chosen, gone) = brokers.select(&self.selection, &placements)?;
+        // A broker that is gone must not delay the removal of a right at the others.
+        if manifest.kinds() != [ResourceKind::Users] || chosen.is_empty() {
+            refuse_gone(gone)?;
+        }
         if self.prune && self.selection.cluster.is_none() && brokers.clusters().len() > 1 {
             placements.retain(|it| **it != Placement::Everywhere);
             let named = brokers.clusters_of(&placements);
@@ -368,24 +373,22 @@ fn effect(plan: &ApplyPlan<'_>, warnings: &[String]) -> String {
     lines.iter().map(|line| one_line(line) + "\n").collect()
 }
 
-fn unchanged(failure: AdminError) -> AdminError {
-    match failure {
-        AdminError::Setting { .. } => failure,
-        other => AdminError::other(format!("nothing was changed: {}", other.plain())),
-    }
-}
-
 pub(super) async fn apply(tool: &CliContext, args: &ApplyArgs) -> Result<(), AdminError> {
     let (cluster, manifest) = (&tool.cluster, args.read()?);
-    let brokers = RegisteredBrokers::read(tool).await.map_err(unchanged)?;
+    let brokers = RegisteredBrokers::read(tool).await.map_err(AdminError::unchanged)?;
     let (chosen, kinds) =
-        (args.brokers_for(&manifest, &brokers).map_err(unchanged)?, manifest.kinds());
+        (args.brokers_for(&manifest, &brokers).map_err(AdminError::unchanged)?, manifest.kinds());
     let read = async || ClusterState::read(cluster, &chosen, &brokers.registered, &kinds).await;
-    let state = read().await.map_err(unchanged)?;
-    let mut plan =
-        ApplyPlan::make(cluster, &manifest, &state, args.prune).await.map_err(unchanged)?;
+    let state = read().await.map_err(AdminError::unchanged)?;
+    let mut plan = ApplyPlan::make(cluster, &manifest, &state, args.prune)
+        .await
+        .map_err(AdminError::unchanged)?;
     for lost in brokers.lost.iter().filter(|_| kinds.contains(&ResourceKind::Users)) {
-        if chosen.iter().any(|broker| broker.broker_name == lost.broker_name) {
+        let is_gone = brokers.registered.iter().all(|it| it.broker_name != lost.broker_name);
+        let is_chosen = |it: &BrokerData| {
+            it.broker_name == lost.broker_name || is_gone && it.cluster == lost.cluster
+        };
+        if chosen.iter().any(is_chosen) {
             let text = format!(
                 "the member at {} is gone. Apply the file again when it is back.",
                 lost.address

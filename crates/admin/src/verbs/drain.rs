@@ -114,9 +114,7 @@ async fn drain(tool: &CliContext, args: &DrainArgs) -> Result<(), AdminError> {
         ..args.limits.options()
     };
     let mut drain = BrokerDrain::new(&tool.cluster, &options);
-    let unchanged =
-        |it: AdminError| AdminError::other(format!("nothing was changed: {}", it.plain()));
-    let preview = drain.preview().await.map_err(unchanged)?;
+    let preview = drain.preview().await.map_err(AdminError::unchanged)?;
     let effect = notes(&preview)
         + &list("The drain waits for:", &preview.waits)
         + &list("It leaves behind:", &preview.left);

@@ -189,7 +189,7 @@ impl CliContext {
     /// Fails after a gap, because nobody must confirm a change whose effect is known only in part.
     fn require_complete(&self) -> Result<(), AdminError> {
         let gap = self.gaps.take().pop_first();
-        gap.map_or(Ok(()), |gap| Err(AdminError::other(format!("nothing was changed: {gap}"))))
+        gap.map_or(Ok(()), |gap| Err(AdminError::Unchanged(gap)))
     }
 
     fn print(&self, value: &impl Serialize, text: &str) {

@@ -15,6 +15,7 @@ use super::arguments::ClusterName;
 use super::lookup::addr;
 use super::{CliContext, ConfirmArgs, ConfirmationKind, group};
 use crate::client::{self, route::require_masters};
+use crate::deletion::Deletion;
 use crate::failure::AdminError;
 use crate::findings::catalogue::SubjectKind;
 use crate::findings::{self, Thresholds};
@@ -407,7 +408,7 @@ async fn alter(
 
 async fn delete(tool: &CliContext, topic: &str, consent: &ConfirmArgs) -> Result<(), AdminError> {
     let brokers = tool.route(topic).await?.broker_datas;
-    tool.cluster.require_all_servers(&brokers).await?;
+    Deletion::in_clusters(&tool.cluster, &brokers).await?;
     let parts = parts(tool, &brokers, topic).await;
     let messages = parts.iter().map(|part| topics::messages_in(&part.stats, &(0..i32::MAX))).sum();
     let groups = readers(tool, &brokers, topic).await;
@@ -422,7 +423,8 @@ async fn delete(tool: &CliContext, topic: &str, consent: &ConfirmArgs) -> Result
     }
     let goes = consent.ask(tool, &effect, ConfirmationKind::Name(topic))?;
     if goes {
-        topics::remove(&tool.cluster, topic, &brokers).await?;
+        // A server may have gone while the question was open.
+        Deletion::in_clusters(&tool.cluster, &brokers).await?.topic(topic).await?;
     }
     let plan = json!({"topic": topic, "brokers": names, "messages": messages, "groups": groups});
     tool.print_change(plan, goes, &format!("Deleted topic {topic}."));

@@ -488,16 +488,10 @@ fn deleting_a_topic_asks_brokers_first_and_then_name_servers() {
     let fake = Fake::start();
     assert_eq!(fake.run(&["deleteTopic", "-c", "DefaultCluster", "-t", "T"]).status, 0);
     let requests = fake.requests.lock().expect("not poisoned");
-    let codes: Vec<i32> = requests.iter().map(|request| request.code).collect();
-    assert_eq!(
-        codes,
-        [
-            RequestCode::GetBrokerClusterInfo as i32,
-            RequestCode::DeleteTopicInBroker as i32,
-            RequestCode::DeleteTopicInNamesrv as i32
-        ]
-    );
-    assert_eq!(requests[2].fields.get("clusterName"), Some("DefaultCluster"));
+    let [.., at_broker, at_name_server] = &requests[..] else { panic!("{requests:?}") };
+    assert_eq!(at_broker.code, RequestCode::DeleteTopicInBroker as i32);
+    assert_eq!(at_name_server.code, RequestCode::DeleteTopicInNamesrv as i32);
+    assert_eq!(at_name_server.fields.get("clusterName"), Some("DefaultCluster"));
 }
 
 #[test]

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Status, head and body; `None` if the connection fails.
-fn http(port: u16, request: &str) -> Option<(u16, String, String)> {
+pub(crate) fn http(port: u16, request: &str) -> Option<(u16, String, String)> {
     let mut socket = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).ok()?;
     socket.set_read_timeout(Some(PATIENCE)).ok()?;
     socket.write_all(request.as_bytes()).ok()?;

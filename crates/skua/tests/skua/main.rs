@@ -11,6 +11,7 @@ mod counting;
 mod differential;
 mod docs;
 mod drain;
+mod front_ends;
 mod hostile;
 mod hostile_peers;
 mod hostile_tenant;

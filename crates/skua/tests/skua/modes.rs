@@ -18,7 +18,7 @@ const TOPIC: &str = "orders";
 const SLAVE_NOT_AVAILABLE: i64 = 11;
 
 /// Runs `skua WORDS` with this input. Returns its output, or its errors if it fails.
-fn run(words: &str, input: &str) -> Result<String, String> {
+pub(crate) fn run(words: &str, input: &str) -> Result<String, String> {
     let mut command = skua();
     command.args(words.split(' ')).stdin(Stdio::piped());
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it runs");
@@ -62,7 +62,7 @@ impl Client {
     }
 }
 
-fn broker(scene: &Scene, folder: &str, namesrv: &str, keys: &str) -> Broker {
+pub(crate) fn broker(scene: &Scene, folder: &str, namesrv: &str, keys: &str) -> Broker {
     let common = "brokerIP2=127.0.0.1\nmappedFileSizeCommitLog=1048576\nslaveReadEnable=true";
     let settings = vec![common, keys.to_owned().leak()];
     Broker::start_tuned(scene, Kind::Skua, folder, namesrv, Tuning { settings, java_options: None })
@@ -369,37 +369,6 @@ fn two_brokers_with_one_name_and_id_are_named_until_one_is_stopped() {
     });
     brokers[0].stop();
     assert!(findings(&namesrv.addr, "broker-duplicate").is_empty());
-}
-
-#[test]
-fn a_deletion_is_refused_while_a_broker_or_a_name_server_is_away() {
-    let scene = scene();
-    let namesrv = Namesrv::start(&scene, Kind::Skua);
-    let mut masters = ["a", "b"].map(|name| broker(&scene, name, &namesrv.addr, ""));
-    masters.iter_mut().for_each(Broker::wait_registered);
-    let deletions = ["topic delete orders --yes", "group delete billing --yes"];
-    let tool = |words: &str, at: &str| run(&format!("{words} -n {at}"), "");
-    let are_refused = |at: &str, advice: &str| {
-        for deletion in deletions {
-            let refusal = tool(deletion, at).expect_err(deletion);
-            assert!(refusal.contains("nothing was changed"), "{refusal}");
-            assert!(refusal.contains(advice), "{refusal}");
-        }
-    };
-    for creation in ["topic create orders", "group create billing"] {
-        tool(creation, &namesrv.addr).expect(creation);
-    }
-    let dead = format!("127.0.0.1:{}", free_port());
-    are_refused(&format!("{};{dead}", namesrv.addr), &dead);
-    let empty = Namesrv::start(&scene, Kind::Skua);
-    are_refused(&format!("{};{}", namesrv.addr, empty.addr), "lists the broker a");
-    masters[1].stop();
-    are_refused(&namesrv.addr, "skua cluster forget b");
-    let created = run(&format!("user create ann --password-stdin -n {}", namesrv.addr), "secret");
-    assert!(created.as_ref().is_ok_and(|text| text.contains("broker b is gone")), "{created:?}");
-    for words in ["cluster forget b --yes"].into_iter().chain(deletions) {
-        tool(words, &namesrv.addr).expect(words);
-    }
 }
 
 #[test]

@@ -5,6 +5,7 @@ use serde_json::json;
 use skua_protocol::body::{BrokerData, SubscriptionGroupConfig};
 
 use crate::client::route::require_masters;
+use crate::deletion::Deletion;
 use crate::failure::AdminError;
 use crate::groups;
 use crate::table::{counted, joined, table};
@@ -166,7 +167,7 @@ pub(super) async fn delete(
     DeleteGroupArgs { group: name, cluster, consent }: &DeleteGroupArgs,
 ) -> Result<(), AdminError> {
     let brokers = tool.brokers_of(cluster).await?;
-    tool.cluster.require_all_servers(&brokers).await?;
+    Deletion::in_clusters(&tool.cluster, &brokers).await?;
     tool.group_config(&brokers, name).await?;
     let names = Vec::from_iter(brokers.iter().map(|broker| &broker.broker_name));
     let snapshot = super::survey(tool, name).await?;
@@ -191,7 +192,8 @@ pub(super) async fn delete(
     }
     let goes = consent.ask(tool, &effect, ConfirmationKind::Name(name))?;
     if goes {
-        groups::remove(&tool.cluster, name, &brokers).await?;
+        // A server may have gone while the question was open.
+        Deletion::in_clusters(&tool.cluster, &brokers).await?.group(name).await?;
     }
     let plan = json!({"group": name, "brokers": names, "lag": lag, "deadLetters": letters,
                "consumerCount": consumers});
