@@ -214,8 +214,7 @@ impl<'a> CommandContext<'a> {
 
     /// Fails unless a deletion in this cluster can be whole.
     pub(crate) async fn deletion(&self, cluster: &str) -> Result<Deletion<'_>, AdminError> {
-        let info = self.cluster.info().await?;
-        let brokers = Vec::from_iter(route::brokers_of(&info, cluster)?.into_iter().cloned());
+        let brokers = self.cluster.brokers_of(cluster).await?;
         Deletion::in_clusters(&self.cluster, &brokers).await
     }
 

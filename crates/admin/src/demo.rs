@@ -19,7 +19,7 @@ use crate::client::producer::{NewMessage, Producer};
 use crate::client::route::{self, RoutedQueue};
 use crate::client::{self, ClusterClient};
 use crate::failure::AdminError;
-use crate::{groups, time, topics};
+use crate::{time, topics};
 
 const TRAFFIC_INTERVAL: Duration = Duration::from_secs(1);
 const RPC_TIMEOUT: Duration = Duration::from_secs(2);
@@ -151,7 +151,7 @@ async fn prepare(cluster: &ClusterClient) -> Result<(), AdminError> {
         }
         let known = cluster.groups(addr).await?.subscription_group_table;
         for (name, ..) in DEMO_GROUPS.iter().filter(|(name, ..)| !known.contains_key(*name)) {
-            groups::put(cluster, addr, SubscriptionGroupConfig::new(*name)).await?;
+            cluster.put_group(addr, &SubscriptionGroupConfig::new(*name)).await?;
         }
     }
     topics::wait_for_route(cluster, CLICKS_TOPIC.name, brokers.len()).await;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use serde::Serialize;
+use skua_protocol::body::BrokerData;
 use skua_protocol::request::{GetBrokerClusterInfo, HandOver, HandOverResponse};
 use skua_protocol::{Command, ResponseCode};
 
@@ -119,26 +120,26 @@ async fn switch(args: &SwitchArgs) -> Result<SwitchResult, AdminError> {
         ))
     })?;
     let catch_up = Duration::from_secs(args.catch_up.into());
-    let request = Command::request(&HandOver {
-        broker_id: *slave.0,
-        slave_address: slave.1.as_str().into(),
-        timeout_millis: i64::try_from(catch_up.as_millis()).ok(),
-        client_refresh_millis: Some(i64::from(args.client_refresh.seconds) * 1000),
-    });
-    let mut answer =
-        cluster.call_within(master, request.clone(), catch_up + SWITCH_TIMEOUT).await?;
-    if answer.command.code == ResponseCode::RequestCodeNotSupported as i32 {
-        let others = data.broker_addrs.values().filter(|addr| ![master, slave.1].contains(addr));
-        check_takeover(&cluster, master, slave.1, &Vec::from_iter(others)).await?;
-        let refresh = args.client_refresh;
-        eprintln!(
-            "{master} runs RocketMQ. Clients move to {} first, which takes {} s",
-            slave.1, refresh.seconds
-        );
-        let limit = 2 * catch_up + refresh.duration() + TAKEOVER_TIMEOUT;
-        answer = cluster.call_within(slave.1, request, limit).await?;
-    }
-    let done: HandOverResponse = answer.accepted(ServerRole::Broker)?.header()?;
+    let refresh = args.client_refresh;
+    let switch = MasterSwitch {
+        cluster: &cluster,
+        master,
+        slave: (*slave.0, slave.1),
+        catch_up,
+        client_refresh: Some(refresh.duration()),
+    };
+    let done = match switch.hand_over().await {
+        Err(java) if java.is_code(ResponseCode::RequestCodeNotSupported) => {
+            let announce = || {
+                eprintln!(
+                    "{master} runs RocketMQ. Clients move to {} first, which takes {} s",
+                    slave.1, refresh.seconds
+                );
+            };
+            switch.take_over(data, announce).await?
+        }
+        done => done?,
+    };
     Ok(SwitchResult {
         broker: broker.clone(),
         from: master.to_string(),
@@ -147,6 +148,49 @@ async fn switch(args: &SwitchArgs) -> Result<SwitchResult, AdminError> {
         offset: done.offset,
         waited_millis: done.waited_millis,
     })
+}
+
+/// A change of the master in a pair or in controller mode.
+pub(crate) struct MasterSwitch<'a> {
+    pub cluster: &'a ClusterClient,
+    pub master: &'a str,
+    /// The broker id and the address of the next master.
+    pub slave: (i64, &'a str),
+    /// The longest wait for the slave to catch up.
+    pub catch_up: Duration,
+    /// How long a client can keep an old route. Without it, the broker takes its default.
+    pub client_refresh: Option<Duration>,
+}
+
+impl MasterSwitch<'_> {
+    /// Asks the master to give its role up. RocketMQ refuses that as an unknown request.
+    pub(crate) async fn hand_over(&self) -> Result<HandOverResponse, AdminError> {
+        self.ask(self.master, self.catch_up + SWITCH_TIMEOUT).await
+    }
+
+    /// Asks the slave to take the role from a master of RocketMQ. Calls `announce` after the checks.
+    pub(crate) async fn take_over(
+        &self,
+        broker: &BrokerData,
+        announce: impl FnOnce(),
+    ) -> Result<HandOverResponse, AdminError> {
+        let Self { cluster, master, slave: (_, slave), catch_up, client_refresh } = *self;
+        let others = broker.broker_addrs.values().filter(|it| *it != master && *it != slave);
+        check_takeover(cluster, master, slave, &Vec::from_iter(others)).await?;
+        announce();
+        self.ask(slave, 2 * catch_up + client_refresh.unwrap_or_default() + TAKEOVER_TIMEOUT).await
+    }
+
+    async fn ask(&self, addr: &str, limit: Duration) -> Result<HandOverResponse, AdminError> {
+        let millis = |time: Duration| i64::try_from(time.as_millis()).ok();
+        let request = Command::request(&HandOver {
+            broker_id: self.slave.0,
+            slave_address: self.slave.1.into(),
+            timeout_millis: millis(self.catch_up),
+            client_refresh_millis: self.client_refresh.and_then(millis),
+        });
+        self.cluster.call_within(addr, request, limit).await?.accepted(ServerRole::Broker)?.header()
+    }
 }
 
 /// Fails if the slave cannot take over from a RocketMQ master without a loss or a failed request.

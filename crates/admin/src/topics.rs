@@ -1,15 +1,14 @@
 //! Creates and changes topics, for the command line and the console.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use clap::ValueEnum;
-use skua_protocol::QueueCount;
 use skua_protocol::attributes::Attributes;
-use skua_protocol::body::{PERM_READ, PERM_WRITE, RouteData, TopicConfig, TopicStats};
+use skua_protocol::body::{BrokerData, PERM_READ, PERM_WRITE, RouteData, TopicConfig, TopicStats};
 use skua_protocol::names::{MESSAGE_TYPE, ORDER_TOPIC_CONFIG, SEND_LIMIT_ATTRIBUTE};
 
-use crate::client::{ClusterClient, ROUTE_RETRY_DELAY};
-use crate::commands::topic::merge_order;
+use crate::client::{ClusterClient, ROUTE_RETRY_DELAY, all, route};
 use crate::failure::AdminError;
 use crate::offsets::between;
 use crate::table::{counted, joined};
@@ -118,15 +117,132 @@ pub(crate) fn max_rate(config: &TopicConfig) -> Option<i64> {
     config.attributes.get(SEND_LIMIT_ATTRIBUTE)?.parse().ok().filter(|rate| *rate > 0)
 }
 
-/// Writes a broker's number of write queues into the list that `updateTopic -o` has made, if there
-/// is one, because producers take the queues of the topic from that list.
-pub(crate) async fn update_order(
+/// The list `before` with `entry` in place of the entry of `broker`.
+pub(crate) fn merge_order(before: &str, broker: &str, entry: &str) -> String {
+    let mut entries: BTreeMap<&str, &str> = before
+        .split(';')
+        .filter(|part| !part.is_empty())
+        .map(|part| (part.split(':').next().unwrap_or(part), part))
+        .collect();
+    entries.insert(broker, entry);
+    entries.into_values().collect::<Vec<_>>().join(";")
+}
+
+/// A topic at one broker.
+pub(crate) struct TopicAtBroker {
+    pub broker: String,
+    addr: String,
+    pub config: TopicConfig,
+    pub stats: TopicStats,
+}
+
+/// The topic at each of the `brokers`, sorted by their names. A slave answers for a missing master.
+pub(crate) async fn read(
     cluster: &ClusterClient,
-    topic: &str,
-    broker: &str,
-    queues: QueueCount,
-) -> Result<(), AdminError> {
-    let Some(old) = cluster.value(ORDER_TOPIC_CONFIG, topic).await? else { return Ok(()) };
-    let new = merge_order(&old, broker, &format!("{broker}:{queues}"));
-    if new == old { Ok(()) } else { cluster.put_value(ORDER_TOPIC_CONFIG, topic, &new).await }
+    name: &str,
+    brokers: &[BrokerData],
+) -> Result<Vec<TopicAtBroker>, AdminError> {
+    let asked = brokers.iter().filter_map(|it| Some((&it.broker_name, route::any_addr(it)?)));
+    let parts = all(asked.map(async |(broker, addr)| {
+        let config = cluster.topic(addr, name).await?;
+        let stats = cluster.topic_stats(addr, name).await?;
+        Ok(TopicAtBroker { broker: broker.clone(), addr: addr.to_owned(), config, stats })
+    }));
+    let mut parts = parts.await.into_iter().collect::<Result<Vec<_>, AdminError>>()?;
+    parts.sort_by(|a, b| a.broker.cmp(&b.broker));
+    Ok(parts)
+}
+
+/// The creation of a topic at brokers whose masters all answer.
+pub(crate) struct TopicCreation<'a> {
+    cluster: &'a ClusterClient,
+    brokers: &'a [BrokerData],
+    /// The name and the address of each broker without the topic.
+    lacking: Vec<(&'a str, &'a str)>,
+}
+
+impl<'a> TopicCreation<'a> {
+    /// Changes nothing. Asks the brokers, because a name server may not know all topics yet.
+    pub(crate) async fn prepare(
+        cluster: &'a ClusterClient,
+        brokers: &'a [BrokerData],
+        name: &str,
+    ) -> Result<Self, AdminError> {
+        let mut lacking = Vec::new();
+        let masters = route::require_masters(brokers)?;
+        let tables = all(masters.iter().map(|(_, addr)| cluster.topics(addr))).await;
+        for (master, table) in masters.iter().zip(tables) {
+            lacking.extend((!table?.topic_config_table.contains_key(name)).then_some(*master));
+        }
+        Ok(Self { cluster, brokers, lacking })
+    }
+
+    /// True if any broker has the topic.
+    pub(crate) fn exists(&self) -> bool {
+        self.lacking.len() < self.brokers.len()
+    }
+
+    /// Creates the topic where it is missing, and returns the names of these brokers. Waits for the route,
+    /// because the next command or page needs it.
+    pub(crate) async fn run(&self, config: &TopicConfig) -> Result<Vec<&'a str>, AdminError> {
+        let attributes = attribute_changes(&Attributes::new(), &config.attributes);
+        let (config, mut done) = (TopicConfig { attributes, ..config.clone() }, Vec::new());
+        for &(broker, addr) in &self.lacking {
+            self.cluster.put_topic(addr, &config).await.map_err(|it| it.after(&done))?;
+            done.push(broker);
+        }
+        wait_for_route(self.cluster, &config.topic_name, self.brokers.len()).await;
+        Ok(done)
+    }
+}
+
+/// The change of a topic at brokers whose masters all answer.
+pub(crate) struct TopicChange<'a> {
+    cluster: &'a ClusterClient,
+    pub parts: Vec<TopicAtBroker>,
+}
+
+impl<'a> TopicChange<'a> {
+    /// Changes nothing.
+    pub(crate) async fn prepare(
+        cluster: &'a ClusterClient,
+        brokers: &[BrokerData],
+        name: &str,
+    ) -> Result<Self, AdminError> {
+        route::require_masters(brokers)?;
+        Ok(Self { cluster, parts: read(cluster, name, brokers).await? })
+    }
+
+    /// `configs` has the new settings for each of the parts.
+    pub(crate) async fn run(&self, configs: &[TopicConfig]) -> Result<(), AdminError> {
+        assert_eq!(configs.len(), self.parts.len());
+        let mut done = Vec::new();
+        for (part, new) in self.parts.iter().zip(configs) {
+            let attributes = attribute_changes(&part.config.attributes, &new.attributes);
+            let config = TopicConfig { attributes, ..new.clone() };
+            self.cluster.put_topic(&part.addr, &config).await.map_err(|it| it.after(&done))?;
+            done.push(&part.broker);
+        }
+        for (part, new) in self.parts.iter().zip(configs) {
+            self.update_order_list(&part.broker, new).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes a broker's number of write queues into the list that `updateTopic -o` has made, if there
+    /// is one, because producers take the queues of the topic from that list.
+    async fn update_order_list(
+        &self,
+        broker: &str,
+        config: &TopicConfig,
+    ) -> Result<(), AdminError> {
+        let (topic, queues) = (&config.topic_name, config.write_queue_nums);
+        let Some(old) = self.cluster.value(ORDER_TOPIC_CONFIG, topic).await? else { return Ok(()) };
+        let new = merge_order(&old, broker, &format!("{broker}:{queues}"));
+        if new == old {
+            Ok(())
+        } else {
+            self.cluster.put_value(ORDER_TOPIC_CONFIG, topic, &new).await
+        }
+    }
 }

@@ -1,13 +1,15 @@
 //! The requests to brokers that several tools make. `addr` is always the address of a broker.
 
 use skua_protocol::body::{
-    ConsumeStats, ConsumerConnection, GroupList, SubscriptionGroupConfig, SubscriptionGroupTable,
-    TopicConfig, TopicConfigSerializeWrapper, TopicOffset, TopicStats,
+    ConsumeStats, ConsumerConnection, ConsumerRunningInfo, GroupList, ProducerTable,
+    SubscriptionGroupConfig, SubscriptionGroupTable, TopicConfig, TopicConfigSerializeWrapper,
+    TopicOffset, TopicStats,
 };
 use skua_protocol::names::AUTO_CREATE_TOPIC;
 use skua_protocol::request::{
-    GetAllSubscriptionGroupConfig, GetAllTopicConfig, GetConsumeStats, GetConsumerConnectionList,
-    GetMaxOffset, GetMaxOffsetResponse, GetMinOffset, GetMinOffsetResponse, GetTopicConfig,
+    GetAllProducerInfo, GetAllSubscriptionGroupConfig, GetAllTopicConfig, GetConsumeStats,
+    GetConsumerConnectionList, GetConsumerRunningInfo, GetMaxOffset, GetMaxOffsetResponse,
+    GetMinOffset, GetMinOffsetResponse, GetProducerConnectionList, GetTopicConfig,
     GetTopicStatsInfo, QueryTopicConsumeByWho, UpdateAndCreateSubscriptionGroup,
     UpdateAndCreateTopic,
 };
@@ -67,6 +69,45 @@ impl ClusterClient {
         }
     }
 
+    /// The producers that are connected, by group.
+    pub(crate) async fn producers(&self, addr: &str) -> Result<ProducerTable, AdminError> {
+        self.broker_json(addr, &GetAllProducerInfo {}).await
+    }
+
+    /// What a consumer says about itself. The broker asks it, and some kinds of clients never answer.
+    pub(crate) async fn running_info(
+        &self,
+        addr: &str,
+        group: &str,
+        client: &str,
+    ) -> Result<ConsumerRunningInfo, AdminError> {
+        self.broker_json(addr, &running_info_request(group, client, false)).await
+    }
+
+    /// The stacks of a consumer's threads, through the first of `addrs` that reaches it.
+    pub(crate) async fn stack_trace(
+        &self,
+        addrs: &[String],
+        group: &str,
+        client: &str,
+    ) -> Result<Option<String>, AdminError> {
+        let answer = self.first_broker(addrs, &running_info_request(group, client, true)).await?;
+        Ok(answer.json::<ConsumerRunningInfo>()?.jstack)
+    }
+
+    /// Whether the broker gives this account `Get` on its cluster. The request is the cheapest one that needs
+    /// this right.
+    pub(crate) async fn may_read_cluster(&self, addr: &str) -> bool {
+        let header = GetProducerConnectionList { producer_group: "CLIENT_INNER_PRODUCER".into() };
+        match self.broker(addr, &header).await {
+            Ok(_) => true,
+            // A denial names the user, and that name may contain the name of the group.
+            Err(failure) if failure.is_denied() => false,
+            Err(AdminError::Refused { remark, .. }) => remark.contains(&*header.producer_group),
+            Err(_) => false,
+        }
+    }
+
     /// The offsets of a group at several brokers, in one topic or in all its topics.
     pub(crate) async fn progress(
         &self,
@@ -116,6 +157,10 @@ impl ClusterClient {
         let (min_offset, max_offset) = (min.offset.max(0), max.offset);
         Ok(TopicOffset { last_update_timestamp: 0, max_offset, min_offset })
     }
+}
+
+fn running_info_request(group: &str, client: &str, jstack_enable: bool) -> GetConsumerRunningInfo {
+    GetConsumerRunningInfo { consumer_group: group.into(), client_id: client.into(), jstack_enable }
 }
 
 /// The request of [`ClusterClient::put_topic`].

@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use skua_protocol::body::{
-    ClusterInfo, KnownBrokers, KvTable, LostBroker, QueueData, RouteData, TopicList,
+    BrokerData, ClusterInfo, KnownBrokers, KvTable, LostBroker, QueueData, RouteData, TopicList,
 };
 use skua_protocol::request::{
     DeleteKvConfig, ForgetBroker, GetAllTopicListFromNameServer, GetBrokerClusterInfo,
-    GetKnownBrokers, GetKvConfig, GetKvConfigResponse, GetKvListByNamespace, GetRouteInfoByTopic,
-    PutKvConfig, RegisterTopicInNamesrv,
+    GetKnownBrokers, GetKvConfig, GetKvConfigResponse, GetKvListByNamespace, GetNamesrvConfig,
+    GetRouteInfoByTopic, PutKvConfig, RegisterTopicInNamesrv,
 };
 use skua_protocol::{ResponseCode, json};
 
-use super::{ClusterClient, ServerResponse, all, each, unless};
+use super::{ClusterClient, ServerResponse, all, each, route, unless};
 use crate::failure::AdminError;
 
 fn route_request(topic: &str) -> GetRouteInfoByTopic {
@@ -32,6 +32,18 @@ impl ClusterClient {
 
     pub(crate) async fn info_at(&self, addr: &str) -> Result<ClusterInfo, AdminError> {
         self.namesrv_at(addr, &GetBrokerClusterInfo {}, Bytes::new()).await?.json()
+    }
+
+    /// The brokers of one cluster, by name.
+    pub(crate) async fn brokers_of(&self, cluster: &str) -> Result<Vec<BrokerData>, AdminError> {
+        Ok(route::brokers_of(&self.info().await?, cluster)?.into_iter().cloned().collect())
+    }
+
+    pub(crate) async fn name_server_config(
+        &self,
+        addr: &str,
+    ) -> Result<BTreeMap<String, String>, AdminError> {
+        Ok(self.namesrv_at(addr, &GetNamesrvConfig {}, Bytes::new()).await?.properties())
     }
 
     pub(crate) async fn topic_names(&self) -> Result<Vec<String>, AdminError> {

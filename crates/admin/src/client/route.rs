@@ -31,12 +31,15 @@ pub fn master_addr(broker: &BrokerData) -> Option<&str> {
     broker.broker_addrs.get(&MASTER_ID).map(|addr| &**addr)
 }
 
-/// Fails unless all `brokers` have a master, so that a change is not made in part.
-pub(crate) fn require_masters(brokers: &[BrokerData]) -> Result<(), AdminError> {
-    let lacks = brokers.iter().find(|broker| master_addr(broker).is_none());
-    lacks.map_or(Ok(()), |broker| {
-        Err(AdminError::Unchanged(format!("{} has no master", broker.broker_name)))
-    })
+/// The name and the master's address of each broker. Fails if one has no master, so that a change is not
+/// made in part.
+pub(crate) fn require_masters(brokers: &[BrokerData]) -> Result<Vec<(&str, &str)>, AdminError> {
+    let masters = brokers.iter().map(|broker| {
+        let name = &*broker.broker_name;
+        let addr = master_addr(broker);
+        Ok((name, addr.ok_or_else(|| AdminError::Unchanged(format!("{name} has no master")))?))
+    });
+    masters.collect()
 }
 
 /// Queues that can be written, sorted by broker name and queue id.

@@ -17,6 +17,7 @@ use crate::command::{CommandContext, ErrorPolicy, SubCommand, SuccessMessage};
 use crate::failure::AdminError;
 use crate::options::{OptionSpec, alternative, flag, required, value};
 use crate::text;
+use crate::topics::merge_order;
 use skua_protocol::names::is_of_group;
 
 pub(crate) const UPDATE_TOPIC: SubCommand = SubCommand {
@@ -233,17 +234,6 @@ async fn set_order(context: &CommandContext<'_>, topic: &TopicConfig) -> Result<
     };
     let sentence = format!("set {what} orderConf. isOrder=true, orderConf=[{order_conf}]");
     context.print(&SuccessMessage::new(sentence).with("orderConf", order_conf))
-}
-
-/// The list `before` with `entry` in place of the entry of `broker`.
-pub(crate) fn merge_order(before: &str, broker: &str, entry: &str) -> String {
-    let mut entries: BTreeMap<&str, &str> = before
-        .split(';')
-        .filter(|part| !part.is_empty())
-        .map(|part| (part.split(':').next().unwrap_or(part), part))
-        .collect();
-    entries.insert(broker, entry);
-    entries.into_values().collect::<Vec<_>>().join(";")
 }
 
 async fn update_topic_perm(context: &CommandContext<'_>) -> Result<(), AdminError> {

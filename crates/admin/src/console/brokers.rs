@@ -5,21 +5,21 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use skua_protocol::Command;
 use skua_protocol::body::BrokerData;
-use skua_protocol::request::{HandOver, HandOverResponse, RaftControl};
+use skua_protocol::request::RaftControl;
 
 use super::lists::{paged, search};
 use super::{QueryParams, changed_meanwhile};
 use crate::changes::{self, AuditEntry};
 use crate::client::{self, ClusterClient, route};
-use crate::failure::{AdminError, ServerRole};
+use crate::failure::AdminError;
 use crate::raft;
+use crate::switch::MasterSwitch;
 
 /// Longest wait for a change of roles. An HTTP connection may be closed after a minute.
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(55);
 /// The part of that time in which the slave must catch up.
-const CATCH_UP_TIMEOUT_MS: i64 = 25_000;
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(25);
 /// Changes that are read from each broker.
 const AUDIT_ENTRIES_MAX: usize = 1000;
 /// Equal changes at several brokers within this time are shown as one.
@@ -54,15 +54,9 @@ pub(crate) async fn switch(
     let (Some(master), Some((&broker_id, _))) = (route::master_addr(&broker), slave) else {
         return Err(changed_meanwhile(&switch.name));
     };
-    let slave_address = switch.to.into();
-    let header = HandOver {
-        broker_id,
-        slave_address,
-        timeout_millis: Some(CATCH_UP_TIMEOUT_MS),
-        ..HandOver::default()
-    };
-    let answer = cluster.call_within(master, Command::request(&header), SWITCH_TIMEOUT).await?;
-    let done: HandOverResponse = answer.accepted(ServerRole::Broker)?.header()?;
+    let (slave, catch_up) = ((broker_id, &*switch.to), CATCH_UP_TIMEOUT);
+    let done =
+        MasterSwitch { cluster, master, slave, catch_up, client_refresh: None }.hand_over().await?;
     Ok(json!({ "waitedMillis": done.waited_millis }))
 }
 

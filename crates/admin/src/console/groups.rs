@@ -5,21 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use skua_protocol::Millis;
-use skua_protocol::body::{
-    Connection, ConsumeStats, ConsumeTimeSpans, ConsumerRunningInfo, SubscriptionGroupConfig,
-};
+use skua_protocol::body::{BrokerData, Connection, SubscriptionGroupConfig};
 use skua_protocol::names;
-use skua_protocol::request::{QueryConsumeTimeSpan, SkipMessage};
 
 use super::lists::group_row;
 use super::metrics::GroupMetrics;
 use super::{DeleteRequest, LatestMeasurements, QueryParams, changed_meanwhile, leading, topics};
+use crate::client::route::any_addr;
 use crate::client::{ClusterClient, several};
 use crate::deletion::Deletion;
 use crate::failure::AdminError;
-use crate::groups::{self, configs};
-use crate::offsets::{self, OffsetResetEffect, between};
-use crate::survey::subscriptions::{CLIENT_QUERY_TIMEOUT, filters, running};
+use crate::groups::{self, GroupChange, configs};
+use crate::offsets::{self, OffsetResetEffect};
+use crate::survey::subscriptions::{CLIENT_QUERY_TIMEOUT, filters};
 use crate::{stored, text, time};
 
 /// One address of each broker, except those of `without`.
@@ -79,7 +77,7 @@ pub(crate) async fn show(
     let rates = group.topics.iter().map(|(topic, (_, rate))| {
         (topic, json!({ "in": metrics.topics.get(topic).and_then(|of| of.sent), "out": rate }))
     });
-    let oldest = oldest_waiting(cluster, &addrs, name, &stats).await;
+    let oldest = groups::oldest_waiting(cluster, &addrs, name, &stats).await;
     Ok(json!({
         "oldest": oldest,
         "lastMinute": group.recent,
@@ -90,27 +88,6 @@ pub(crate) async fn show(
         "rates": rates.collect::<BTreeMap<_, _>>(),
         "settings": GroupSettings::of(&group.config),
     }))
-}
-
-/// The age of the oldest message that waits for a group, in milliseconds.
-async fn oldest_waiting(
-    cluster: &ClusterClient,
-    addrs: &[String],
-    group: &str,
-    stats: &ConsumeStats,
-) -> Option<i64> {
-    let waiting = stats.offset_table.iter().filter(|(_, at)| at.consumer_offset < at.broker_offset);
-    let topics: BTreeSet<&str> = waiting.map(|(queue, _)| &*queue.topic).collect();
-    let asked = topics.into_iter().flat_map(|topic| {
-        addrs.iter().map(move |addr| async move {
-            let header = QueryConsumeTimeSpan { topic: topic.into(), group: group.into() };
-            cluster.broker(addr, &header).await.ok()?.json::<ConsumeTimeSpans>().ok()
-        })
-    });
-    let spans = several(asked).await.into_iter().flatten().flat_map(|of| of.consume_time_span_set);
-    // If the group's next message is deleted, brokers count from 1970.
-    let spans = spans.filter(|span| span.min_time_stamp > 0);
-    spans.map(|span| span.delay_time.min(between(span.min_time_stamp, time::now().0))).max()
 }
 
 /// Asks each client for its subscriptions, because a broker knows only the newest of a group.
@@ -136,10 +113,8 @@ pub(crate) async fn clients(
     let until = tokio::time::Instant::now() + CLIENT_QUERY_TIMEOUT;
     let mut rows = several(clients.values().map(|(addr, client)| async move {
         let mut row = row(client);
-        let header = running(group, &client.client_id, false);
-        if let Ok(Ok(answer)) = tokio::time::timeout_at(until, cluster.broker(addr, &header)).await
-            && let Ok(info) = answer.json::<ConsumerRunningInfo>()
-        {
+        let asked = cluster.running_info(addr, group, &client.client_id);
+        if let Ok(Ok(info)) = tokio::time::timeout_at(until, asked).await {
             let queues = info.mq_table.keys().chain(info.mq_pop_table.keys());
             row["subscriptions"] = json!(filters(&info));
             row["queues"] = queues.filter(|of| !names::is_of_group(&of.topic)).count().into();
@@ -163,9 +138,8 @@ pub(crate) async fn stack(
     cluster: &ClusterClient,
     asked: &QueryParams,
 ) -> Result<Value, AdminError> {
-    let header = running(&asked.group, &asked.client, true);
-    let answer = cluster.first_broker(&brokers(cluster, &[]).await?, &header).await?;
-    Ok(json!({ "stack": answer.json::<ConsumerRunningInfo>()?.jstack }))
+    let addrs = brokers(cluster, &[]).await?;
+    Ok(json!({ "stack": cluster.stack_trace(&addrs, &asked.group, &asked.client).await? }))
 }
 
 /// The settings that the console can change.
@@ -188,20 +162,14 @@ impl GroupSettings {
         }
     }
 
-    async fn put(
-        &self,
-        cluster: &ClusterClient,
-        addr: &str,
-        old: SubscriptionGroupConfig,
-    ) -> Result<(), AdminError> {
-        let config = SubscriptionGroupConfig {
+    fn applied_to(&self, old: &SubscriptionGroupConfig) -> SubscriptionGroupConfig {
+        SubscriptionGroupConfig {
             retry_max_times: self.retries,
             consume_enable: self.enabled,
             consume_message_orderly: self.ordered,
             consume_broadcast_enable: self.may_broadcast,
-            ..old
-        };
-        groups::put(cluster, addr, config).await
+            ..old.clone()
+        }
     }
 }
 
@@ -216,14 +184,13 @@ pub(crate) async fn create(
     cluster: &ClusterClient,
     group: CreateGroupRequest,
 ) -> Result<Value, AdminError> {
-    let (name, masters) = (&group.name, topics::masters(cluster, &group.cluster).await?);
-    if !configs(cluster, &masters, name).await?.is_empty() {
+    let (name, brokers) = (&group.name, cluster.brokers_of(&group.cluster).await?);
+    let change = GroupChange::prepare(cluster, &brokers, name).await?;
+    if change.configs().next().is_some() {
         return Err(AdminError::other(format!("the group {name} exists, and was not changed")));
     }
-    for addr in &masters {
-        group.new.put(cluster, addr, SubscriptionGroupConfig::new(name)).await?;
-    }
-    Ok(json!({ "brokers": masters.len() }))
+    let config = group.new.applied_to(&SubscriptionGroupConfig::new(name));
+    Ok(json!({ "brokers": change.create(&config).await?.len() }))
 }
 
 #[derive(Deserialize)]
@@ -237,13 +204,16 @@ pub(crate) async fn change(
     cluster: &ClusterClient,
     change: AlterGroupRequest,
 ) -> Result<Value, AdminError> {
-    let configs = existing(cluster, &change.name).await?;
-    if !configs.iter().any(|(_, config)| GroupSettings::of(config) == change.old) {
+    let (holders, info) = (existing(cluster, &change.name).await?, cluster.info().await?);
+    let all = || info.broker_addr_table.values();
+    let holds = |it: &&BrokerData| holders.iter().any(|(addr, _)| any_addr(it) == Some(addr));
+    let clusters = BTreeSet::from_iter(all().filter(holds).map(|it| &it.cluster));
+    let brokers = Vec::from_iter(all().filter(|it| clusters.contains(&it.cluster)).cloned());
+    let prepared = GroupChange::prepare(cluster, &brokers, &change.name).await?;
+    if !prepared.configs().any(|(_, config)| GroupSettings::of(config) == change.old) {
         return Err(changed_meanwhile(&change.name));
     }
-    for (addr, config) in configs {
-        change.new.put(cluster, &addr, config).await?;
-    }
+    prepared.alter(|old| change.new.applied_to(old)).await?;
     Ok(json!({}))
 }
 
@@ -268,15 +238,13 @@ pub(crate) struct SkipMessageRequest {
     queue_offset: i64,
 }
 
-/// The broker refuses unless the message is still the group's next one.
 pub(crate) async fn skip(
     cluster: &ClusterClient,
     skip: SkipMessageRequest,
 ) -> Result<Value, AdminError> {
     let SkipMessageRequest { group, topic, broker, queue_id, queue_offset: offset } = skip;
     let queue = stored::queue(cluster, &topic, &broker, queue_id).await?;
-    let header = SkipMessage { group: group.into(), topic: topic.into(), queue_id, offset };
-    cluster.broker(&queue.addr, &header).await?;
+    groups::skip(cluster, &group, (&topic, &queue, offset)).await?;
     Ok(json!({}))
 }
 

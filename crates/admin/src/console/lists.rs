@@ -2,10 +2,10 @@
 //! browser never gets ten thousand rows.
 
 use serde_json::{Value, json};
-use skua_protocol::request::AuthListUser;
 
 use super::metrics::{ClusterMetrics, GroupMetrics, TopicMetrics};
 use super::{LatestMeasurements, QueryParams};
+use crate::access;
 use crate::client::ClusterClient;
 use crate::findings::catalogue::{ACCESS_DIFFERS, SubjectKind};
 use crate::findings::{Finding, Severity, Thresholds, first_of_each_code};
@@ -26,8 +26,7 @@ async fn shown<'a>(
     let mut findings: Vec<_> = findings.filter(|(finding, _)| is_shown(finding)).cloned().collect();
     let mut sees_users = findings.iter().any(|(finding, _)| finding.all().any(names_users));
     for node in seen.health.nodes.iter().filter(|node| node.silent.is_none()) {
-        sees_users =
-            sees_users && cluster.broker(&node.addr, &AuthListUser { filter: None }).await.is_ok();
+        sees_users = sees_users && access::users_at(cluster, &node.addr).await.is_ok();
     }
     findings.retain_mut(|(finding, _)| {
         finding.related.retain(|related| sees_users || !names_users(related));

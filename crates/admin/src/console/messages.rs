@@ -6,10 +6,8 @@ use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use serde_json::{Value, json};
 use skua_protocol::Millis;
-use skua_protocol::body::ProducerTable;
 use skua_protocol::names::{TRACE_TOPIC, dlq_topic};
 use skua_protocol::record::{FLAG_COMPRESSED, Message};
-use skua_protocol::request::GetAllProducerInfo;
 
 use super::{QueryParams, leading};
 use crate::client::consumer::Consumer;
@@ -156,8 +154,8 @@ pub(crate) async fn producers(cluster: &ClusterClient, topic: &str) -> Result<Va
     let mut known = BTreeMap::new();
     for addr in route::broker_addrs(&cluster.route(topic).await?) {
         // Without the right for this, the page has only addresses.
-        let Ok(answer) = cluster.broker(&addr, &GetAllProducerInfo {}).await else { continue };
-        for (group, clients) in answer.json::<ProducerTable>()?.data {
+        let Ok(producers) = cluster.producers(&addr).await else { continue };
+        for (group, clients) in producers.data {
             for client in clients.into_iter().filter(|_| !group.contains("INNER_")) {
                 let addr = client.remote_ip.trim_start_matches('/').to_owned();
                 known.insert(addr, (group.clone(), client));

@@ -16,6 +16,7 @@ mod sending;
 mod topics;
 mod watch;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,10 +25,9 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use skua_protocol::body::ClusterInfo;
-use skua_protocol::request::GetBrokerConfig;
 use skua_remoting::ClientOptions;
 
-use crate::client::{ClusterClient, ServerResponse, route};
+use crate::client::{ClusterClient, route};
 use crate::failure::AdminError;
 use crate::mqadmin;
 
@@ -85,20 +85,19 @@ impl Console {
     /// Succeeds if a broker accepts the visitor's account. Name servers do not check accounts.
     pub fn check_read_access(&self) -> Result<(), AdminError> {
         crate::block_on(async {
-            let config = accepted(&self.cluster()).await?;
-            if config.properties().get("aclEnable").is_none_or(|on| on != "true") {
+            let (addr, config) = accepted(&self.cluster()).await?;
+            if config.get("aclEnable").is_none_or(|on| on != "true") {
                 return Ok(());
             }
             // A broker that trusts the address of the console accepts every visitor.
             let nobody =
                 self.watches.cluster(&ClientOptions { hook: None, ..self.options.clone() });
-            match nobody.broker(&config.addr, &GetBrokerConfig {}).await {
+            match nobody.broker_config(&addr).await {
                 Err(failure) if failure.is_denied() => Ok(()),
                 Err(failure) => Err(failure),
                 Ok(_) => Err(AdminError::other(format!(
-                    "the console serves nobody, because the broker {} accepts its requests without \
-                     an account: run it on a host that is not in globalWhiteRemoteAddresses",
-                    config.addr
+                    "the console serves nobody, because the broker {addr} accepts its requests without \
+                     an account: run it on a host that is not in globalWhiteRemoteAddresses"
                 ))),
             }
         })
@@ -167,17 +166,19 @@ impl Console {
     }
 }
 
-/// The configuration of the first broker that accepts the account. Asks all brokers at once, so
+/// The address and the configuration of the first broker that accepts the account. Asks all brokers at once, so
 /// that a silent one does not delay every page.
-async fn accepted(cluster: &ClusterClient) -> Result<ServerResponse, AdminError> {
+async fn accepted(
+    cluster: &ClusterClient,
+) -> Result<(String, BTreeMap<String, String>), AdminError> {
     let info = cluster.info().await?;
     let addrs = info.broker_addr_table.values().flat_map(|broker| broker.broker_addrs.values());
     let mut asked: FuturesUnordered<_> =
-        addrs.map(|addr| cluster.broker(addr, &GetBrokerConfig {})).collect();
+        addrs.map(async |addr| (addr, cluster.broker_config(addr).await)).collect();
     let mut failed = AdminError::other("no broker is registered that could be asked");
-    while let Some(answer) = asked.next().await {
+    while let Some((addr, answer)) = asked.next().await {
         match answer {
-            Ok(config) => return Ok(config),
+            Ok(config) => return Ok((addr.clone(), config)),
             Err(failure) if !failed.is_denied() => failed = failure,
             Err(_) => {}
         }

@@ -2,56 +2,34 @@
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use skua_protocol::body::{TopicConfig, TopicStats};
+use skua_protocol::body::TopicConfig;
 use skua_protocol::names::{MESSAGE_TYPE, SEND_LIMIT_ATTRIBUTE};
 
 use super::lists::{group_row, topic_row};
 use super::metrics::TopicMetrics;
 use super::{DeleteRequest, LatestMeasurements, changed_meanwhile};
-use crate::client::{self, ClusterClient, route};
+use crate::client::ClusterClient;
 use crate::deletion::Deletion;
 use crate::failure::AdminError;
 use crate::survey::kind_of;
-use crate::topics::{max_rate, messages_in, update_order, wait_for_route};
+use crate::topics::{self, TopicAtBroker, TopicChange, TopicCreation, max_rate, messages_in};
 
 const QUEUES_MAX: i32 = 4096;
 /// Maximum number of groups on the page of a topic, those with the most lag.
 const LISTED_GROUPS_MAX: usize = 200;
-
-/// A topic at one broker.
-pub(crate) struct TopicOnBroker {
-    pub broker: String,
-    pub addr: String,
-    pub config: TopicConfig,
-    pub stats: TopicStats,
-}
 
 /// The topic at all its brokers, except those of `without`.
 pub(crate) async fn parts(
     cluster: &ClusterClient,
     name: &str,
     without: &[String],
-) -> Result<Vec<TopicOnBroker>, AdminError> {
+) -> Result<Vec<TopicAtBroker>, AdminError> {
     let mut brokers = cluster.route(name).await?.broker_datas;
     brokers.retain(|broker| !without.contains(&broker.broker_name));
-    brokers.sort_by(|a, b| a.broker_name.cmp(&b.broker_name));
-    let parts = brokers.iter().filter_map(|broker| {
-        let addr = route::any_addr(broker)?;
-        Some(async move {
-            let stats = cluster.topic_stats(addr, name).await?;
-            let config = cluster.topic(addr, name).await?;
-            Ok::<_, AdminError>(TopicOnBroker {
-                broker: broker.broker_name.clone(),
-                addr: addr.to_owned(),
-                config,
-                stats,
-            })
-        })
-    });
-    client::all(parts).await.into_iter().collect()
+    topics::read(cluster, name, &brokers).await
 }
 
-pub(crate) fn queues(parts: &[TopicOnBroker]) -> Vec<Value> {
+pub(crate) fn queues(parts: &[TopicAtBroker]) -> Vec<Value> {
     let queues = parts.iter().flat_map(|part| &part.stats.offset_table);
     let rows = queues.map(|(queue, at)| {
         json!({
@@ -65,8 +43,8 @@ pub(crate) fn queues(parts: &[TopicOnBroker]) -> Vec<Value> {
     rows.collect()
 }
 
-fn settings(parts: &[TopicOnBroker]) -> Value {
-    let rows = parts.iter().map(|TopicOnBroker { broker, config, .. }| {
+fn settings(parts: &[TopicAtBroker]) -> Value {
+    let rows = parts.iter().map(|TopicAtBroker { broker, config, .. }| {
         json!({
             "broker": broker,
             "read": config.read_queue_nums,
@@ -129,26 +107,13 @@ pub(crate) async fn create(
 ) -> Result<Value, AdminError> {
     let name = &new.name;
     let mut config = TopicConfig::new(name, check_queues(new.queues)?, new.perm);
-    config.attributes.extend(new.kind.map(|kind| ("+message.type".to_owned(), kind)));
-    let masters = masters(cluster, &new.cluster).await?;
-    for addr in &masters {
-        if cluster.topics(addr).await?.topic_config_table.contains_key(name) {
-            return Err(AdminError::other(format!("the topic {name} exists, and was not changed")));
-        }
+    config.attributes.extend(new.kind.map(|kind| (MESSAGE_TYPE.to_owned(), kind)));
+    let brokers = cluster.brokers_of(&new.cluster).await?;
+    let creation = TopicCreation::prepare(cluster, &brokers, name).await?;
+    if creation.exists() {
+        return Err(AdminError::other(format!("the topic {name} exists, and was not changed")));
     }
-    for addr in &masters {
-        cluster.put_topic(addr, &config).await?;
-    }
-    // The topic's page comes next, and it needs the route.
-    wait_for_route(cluster, name, masters.len()).await;
-    Ok(json!({ "brokers": masters.len() }))
-}
-
-pub(crate) async fn masters(
-    cluster: &ClusterClient,
-    name: &str,
-) -> Result<Vec<String>, AdminError> {
-    route::some_masters_of(&cluster.info().await?, name)
+    Ok(json!({ "brokers": creation.run(&config).await?.len() }))
 }
 
 /// A value that is missing stays as it is, because brokers can have different ones.
@@ -175,33 +140,34 @@ pub(crate) async fn change(
 ) -> Result<Value, AdminError> {
     let read = change.read.map(check_queues).transpose()?;
     let write = change.write.map(check_queues).transpose()?;
-    let parts = parts(cluster, &change.name, &[]).await?;
+    let brokers = cluster.route(&change.name).await?.broker_datas;
+    let prepared = TopicChange::prepare(cluster, &brokers, &change.name).await?;
     let (mut queues, mut messages) = (0, 0_i64);
-    for part in &parts {
+    for part in &prepared.parts {
         let lost = read.unwrap_or(i32::MAX)..part.config.read_queue_nums.get();
         queues += lost.len();
         messages = messages.saturating_add(messages_in(&part.stats, &lost));
     }
-    let old = settings(&parts);
+    let old = settings(&prepared.parts);
     if !change.dry {
         if change.old != old {
             return Err(changed_meanwhile(&change.name));
         }
-        route::require_masters(&cluster.route(&change.name).await?.broker_datas)?;
-        for TopicOnBroker { broker, addr, mut config, .. } in parts {
+        let changed = |part: &TopicAtBroker| {
+            let mut config = part.config.clone();
             config.read_queue_nums = read.map_or(config.read_queue_nums, Into::into);
             config.write_queue_nums = write.map_or(config.write_queue_nums, Into::into);
             config.perm = change.perm.unwrap_or(config.perm);
-            // A request lists only the attributes that change.
-            let had_limit =
-                std::mem::take(&mut config.attributes).contains_key(SEND_LIMIT_ATTRIBUTE);
-            config.attributes.extend(change.max_rate.and_then(|rate| match rate {
-                0 => had_limit.then(|| (format!("-{SEND_LIMIT_ATTRIBUTE}"), String::new())),
-                rate => Some((format!("+{SEND_LIMIT_ATTRIBUTE}"), rate.to_string())),
-            }));
-            cluster.put_topic(&addr, &config).await?;
-            update_order(cluster, &change.name, &broker, config.write_queue_nums).await?;
-        }
+            match change.max_rate {
+                None => None,
+                Some(0) => config.attributes.remove(SEND_LIMIT_ATTRIBUTE),
+                Some(rate) => {
+                    config.attributes.insert(SEND_LIMIT_ATTRIBUTE.into(), rate.to_string())
+                }
+            };
+            config
+        };
+        prepared.run(&Vec::from_iter(prepared.parts.iter().map(changed))).await?;
     }
     Ok(json!({ "old": old, "lostQueues": queues, "lostMessages": messages }))
 }

@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
-use skua_protocol::request::GetProducerConnectionList;
 use skua_protocol::sync::lock;
 use skua_remoting::ClientOptions;
 
@@ -199,8 +198,7 @@ impl ClusterMonitors {
     }
 }
 
-/// Whether every broker that answers the watch gives the visitor `Get` on its cluster. The request
-/// is the cheapest one that needs this right.
+/// Whether every broker that answers the watch gives the visitor `Get` on its cluster.
 async fn may_share(own: &ClusterMonitor, visitor: &ClusterClient) -> bool {
     let seen = match &*lock(own) {
         MonitorState { seen: Some(seen), refused, was_accepted, .. }
@@ -210,17 +208,9 @@ async fn may_share(own: &ClusterMonitor, visitor: &ClusterClient) -> bool {
         }
         _ => return false,
     };
-    let header = GetProducerConnectionList { producer_group: "CLIENT_INNER_PRODUCER".into() };
     let nodes = seen.health.nodes.iter().filter(|node| node.silent.is_none());
-    let answers = client::all(nodes.map(|node| visitor.broker(&node.addr, &header))).await;
-    let allows = |answer: &Result<_, AdminError>| match answer {
-        Ok(_) => true,
-        // A denial names the user, and that name may contain the name of the group.
-        Err(failure) if failure.is_denied() => false,
-        Err(AdminError::Refused { remark, .. }) => remark.contains(&*header.producer_group),
-        Err(_) => false,
-    };
-    !answers.is_empty() && answers.iter().all(allows)
+    let answers = client::all(nodes.map(|node| visitor.may_read_cluster(&node.addr))).await;
+    !answers.is_empty() && !answers.contains(&false)
 }
 
 /// The loop of a watch. Each method returns `None` when the watch has ended.

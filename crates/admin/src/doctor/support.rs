@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use skua_config::{REDACTED_TEXT, is_secret, properties};
-use skua_protocol::request::GetNamesrvConfig;
 
 use crate::client::{self, ClusterClient, split_addresses};
 use crate::failure::AdminError;
@@ -30,9 +29,9 @@ pub fn file_name(text: &str) -> String {
 pub async fn files(name_servers: &str, timeout: Duration) -> Vec<SupportFile> {
     let cluster = &ClusterClient::new(split_addresses(name_servers), timeout);
     let mut files = client::all(split_addresses(name_servers).into_iter().map(|addr| async move {
-        let answer = cluster.namesrv_at(&addr, &GetNamesrvConfig {}, Vec::new()).await;
+        let answer = cluster.name_server_config(&addr).await;
         let name = format!("name-servers/{}.conf", file_name(&addr));
-        (name, answer.map(|answer| without_secrets(answer.properties())))
+        (name, answer.map(without_secrets))
     }))
     .await;
     let brokers = SnapshotCollector::default()

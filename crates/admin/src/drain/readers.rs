@@ -4,14 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skua_protocol::ResponseCode;
 use skua_protocol::body::{
-    ConsumeType, ConsumerConnection, ConsumerOffsets, ConsumerRunningInfo, ConsumerStatus,
-    MessageModel, MessageQueue, TopicConfig, TopicOffset,
+    ConsumeType, ConsumerConnection, ConsumerOffsets, ConsumerStatus, MessageModel, MessageQueue,
+    TopicConfig, TopicOffset,
 };
 use skua_protocol::names::split_topic_and_group;
 use skua_protocol::names::{self, LITE_PREFIX, LMQ_PREFIX, MESSAGE_TYPE};
 use skua_protocol::request::{
-    GetAllConsumerOffset, GetConsumerConnectionList, GetConsumerRunningInfo,
-    InvokeBrokerToGetConsumerStatus,
+    GetAllConsumerOffset, GetConsumerConnectionList, InvokeBrokerToGetConsumerStatus,
 };
 
 use super::DrainOptions;
@@ -78,18 +77,6 @@ pub(crate) async fn queues(
     Ok(queues)
 }
 
-/// The state of one consumer, if it answers.
-async fn running_info(
-    servers: &ClusterClient,
-    broker: &BrokerMetadata,
-    group: &str,
-    client: &str,
-) -> Option<ConsumerRunningInfo> {
-    let (consumer_group, client_id) = (group.into(), client.into());
-    let header = GetConsumerRunningInfo { consumer_group, client_id, jstack_enable: false };
-    servers.broker_json(&broker.addr, &header).await.ok()
-}
-
 /// The groups of one broker name. It forgets no subscription, because a consumer may be restarting.
 #[derive(Default)]
 pub(crate) struct ConsumerGroups {
@@ -153,7 +140,7 @@ impl ConsumerGroups {
         });
         let asked = pushed.map(async |(group, consumers)| {
             let client = consumers.connection_set.first().map_or("", |it| &it.client_id);
-            let info = running_info(servers, broker, group, client).await;
+            let info = servers.running_info(&broker.addr, group, client).await.ok();
             let value = info.and_then(|info| info.properties.get("PROP_CONSUMEORDERLY").cloned());
             (group.clone(), value.map(|it| it == "true"))
         });
@@ -178,7 +165,8 @@ impl ConsumerGroups {
             clients.extend(of_group.keys().map(|client| (group.clone(), client.clone())));
         }
         let asked = clients.into_iter().map(async |(group, client)| {
-            let info = running_info(servers, broker, &group, &client).await.unwrap_or_default();
+            let info =
+                servers.running_info(&broker.addr, &group, &client).await.unwrap_or_default();
             ((group, client), info.mq_table.into_keys().collect())
         });
         self.assigned = client::several(asked).await.into_iter().collect();

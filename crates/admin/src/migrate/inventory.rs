@@ -4,17 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, ToSocketAddrs};
 
 use skua_config::ServerRole as Program;
-use skua_protocol::body::{PERM_WRITE, ProducerTable, ReplicasInfo, TopicConfig};
+use skua_protocol::body::{PERM_WRITE, ReplicasInfo, TopicConfig};
 use skua_protocol::names::{self, MASTER_ID, SystemTopics};
 use skua_protocol::request::{
-    ControllerGetMetadataInfo, ControllerGetMetadataInfoResponse, GetAllProducerInfo,
-    GetControllerConfig, GetNamesrvConfig, RaftControl,
+    ControllerGetMetadataInfo, ControllerGetMetadataInfoResponse, GetControllerConfig, RaftControl,
 };
 use skua_protocol::{Command, ResponseCode};
 
 use super::keys::{self, ConfigCompatibility};
 use super::state::ServerProperties;
-use crate::client::{self, ClusterClient};
+use crate::client::{self, ClusterClient, unless};
 use crate::failure::{ACCOUNT_ADVICE, AdminError, ServerRole};
 use crate::model::{Software, Version};
 use crate::survey::{self, ClusterSnapshot, QueryKind, SnapshotCollector, SnapshotScope};
@@ -284,12 +283,10 @@ impl ClusterInventory {
     }
 
     async fn add_clients(&mut self, cluster: &ClusterClient, addr: &str) -> Result<(), AdminError> {
-        let producers = match cluster.broker(addr, &GetAllProducerInfo {}).await {
-            // RocketMQ has this request since 4.9.4.
-            Err(old) if old.is_code(ResponseCode::RequestCodeNotSupported) => Default::default(),
-            answer => answer?.json::<ProducerTable>()?.data,
-        };
-        for producer in producers.into_values().flatten() {
+        // RocketMQ has this request since 4.9.4.
+        let producers =
+            unless(ResponseCode::RequestCodeNotSupported, cluster.producers(addr).await)?;
+        for producer in producers.unwrap_or_default().data.into_values().flatten() {
             let kind = (producer.language, producer.version);
             self.clients.entry(kind).or_default().insert(producer.client_id);
         }
@@ -339,8 +336,7 @@ async fn name_server(
     let is_skua = server.registry.as_ref().map_err(AdminError::other)?.lost.is_some();
     let mut known = ServerInfo { addr: server.addr.clone(), is_skua, ..ServerInfo::default() };
     if !is_skua {
-        let answer = cluster.namesrv_at(&server.addr, &GetNamesrvConfig {}, Vec::new()).await?;
-        known.config = answer.properties();
+        known.config = cluster.name_server_config(&server.addr).await?;
     }
     Ok(known)
 }

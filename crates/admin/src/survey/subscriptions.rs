@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use skua_protocol::body::{ConsumerRunningInfo, SubscriptionSet, TopicFilter};
 use skua_protocol::names;
-use skua_protocol::request::GetConsumerRunningInfo;
 
 use super::snapshot::{ClusterSnapshot, GroupOnBroker};
 use crate::client::{ClusterClient, several};
@@ -17,10 +16,6 @@ const RECHECK_INTERVAL_MS: i64 = 300_000;
 const GROUPS_MAX: usize = 64;
 /// Longest wait for the clients of a group, because some kinds of clients never answer.
 pub(crate) const CLIENT_QUERY_TIMEOUT: Duration = Duration::from_secs(3);
-
-pub(crate) fn running(group: &str, client: &str, jstack_enable: bool) -> GetConsumerRunningInfo {
-    GetConsumerRunningInfo { consumer_group: group.into(), client_id: client.into(), jstack_enable }
-}
 
 /// The filter of a client for each topic. Tags are sorted, so that equal filters have equal texts.
 pub(crate) fn filters(info: &ConsumerRunningInfo) -> BTreeMap<String, String> {
@@ -74,9 +69,8 @@ impl ComparisonCache {
         several(due.take(GROUPS_MAX).map(|(part, known)| async move {
             let (addr, group) = (&part.source.addr, &part.summary.group);
             let answers = several(known.clients.iter().map(|client| async move {
-                let header = running(group, client, false);
-                let answer = tokio::time::timeout_at(until, cluster.broker(addr, &header)).await;
-                Some((client, filters(&answer.ok()?.ok()?.json::<ConsumerRunningInfo>().ok()?)))
+                let asked = cluster.running_info(addr, group, client);
+                Some((client, filters(&tokio::time::timeout_at(until, asked).await.ok()?.ok()?)))
             }))
             .await;
             // A client that was busy gets its next question sooner.

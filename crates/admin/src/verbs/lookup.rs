@@ -3,11 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use serde::de::DeserializeOwned;
 use skua_protocol::ResponseCode;
-use skua_protocol::body::{BrokerData, RouteData, SubscriptionGroupConfig, SubscriptionGroupTable};
+use skua_protocol::body::{BrokerData, RouteData, SubscriptionGroupConfig};
 use skua_protocol::names::{SystemTopics, check_topic, is_of_group, is_system_group};
-use skua_protocol::request::{GetAllSubscriptionGroupConfig, Request};
 
 use super::CliContext;
 use super::arguments::ClusterName;
@@ -130,18 +128,13 @@ impl CliContext {
     }
 
     /// The answers of all brokers. A broker that fails leaves a gap.
-    pub(crate) async fn ask_all<'a, T: DeserializeOwned>(
+    pub(crate) async fn ask_all<T>(
         &self,
-        brokers: &'a [BrokerData],
-        header: &impl Request,
-    ) -> Vec<(&'a BrokerData, T)> {
-        let ask = |broker| async move {
-            match self.cluster.broker(addr(broker), header).await {
-                Err(failure) if failure.is_code(ResponseCode::ConsumerNotOnline) => None,
-                answer => Some((broker, self.or_gap(answer.and_then(|answer| answer.json()))?)),
-            }
-        };
-        client::all(brokers.iter().map(ask)).await.into_iter().flatten().collect()
+        brokers: &[BrokerData],
+        ask: impl AsyncFn(&str) -> Result<T, AdminError>,
+    ) -> Vec<T> {
+        let answers = client::all(brokers.iter().map(|broker| ask(addr(broker)))).await;
+        answers.into_iter().filter_map(|answer| self.or_gap(answer)).collect()
     }
 
     /// Reads the whole table, because the request for one group creates an unknown group.
@@ -149,9 +142,8 @@ impl CliContext {
         &self,
         brokers: &[BrokerData],
     ) -> BTreeMap<String, SubscriptionGroupConfig> {
-        let tables: Vec<(_, SubscriptionGroupTable)> =
-            self.ask_all(brokers, &GetAllSubscriptionGroupConfig::default()).await;
-        tables.into_iter().flat_map(|(_, table)| table.subscription_group_table).collect()
+        let tables = self.ask_all(brokers, async |addr| self.cluster.groups(addr).await).await;
+        tables.into_iter().flat_map(|table| table.subscription_group_table).collect()
     }
 
     pub(crate) async fn group_config(

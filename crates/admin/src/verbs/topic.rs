@@ -5,23 +5,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use serde_json::json;
-use skua_protocol::body::{
-    BrokerData, GroupList, TopicConfig, TopicConfigSerializeWrapper, TopicStats,
-};
+use skua_protocol::body::TopicConfig;
 use skua_protocol::names::{MESSAGE_TYPE, SEND_LIMIT_ATTRIBUTE};
-use skua_protocol::request::{GetAllTopicConfig, GetTopicStatsInfo, QueryTopicConsumeByWho};
 
 use super::arguments::ClusterName;
-use super::lookup::addr;
 use super::{CliContext, ConfirmArgs, ConfirmationKind, group};
-use crate::client::{self, route::require_masters};
 use crate::deletion::Deletion;
 use crate::failure::AdminError;
 use crate::findings::catalogue::SubjectKind;
 use crate::findings::{self, Thresholds};
 use crate::survey::{NameFilter, SnapshotCollector, SnapshotScope, TopicSnapshot};
 use crate::table::{age, bytes, counted, facts, joined, number, rate, table};
-use crate::topics::{self, DEFAULT_QUEUE_COUNT, TopicPermission, access, message_type};
+use crate::topics::{
+    self, DEFAULT_QUEUE_COUNT, TopicChange, TopicCreation, TopicPermission, access, message_type,
+};
 
 #[derive(Debug, Subcommand)]
 pub enum TopicCommand {
@@ -212,36 +209,6 @@ pub(super) fn list(topics: &[TopicRow]) -> String {
     table(titles, rows)
 }
 
-/// A topic on one broker.
-struct TopicBrokerRow<'a> {
-    broker: &'a BrokerData,
-    config: TopicConfig,
-    stats: TopicStats,
-}
-
-async fn parts<'a>(
-    tool: &CliContext,
-    brokers: &'a [BrokerData],
-    topic: &str,
-) -> Vec<TopicBrokerRow<'a>> {
-    let mut parts = Vec::new();
-    let configs = client::all(brokers.iter().map(|it| tool.cluster.topic(addr(it), topic))).await;
-    for (broker, config) in brokers.iter().zip(configs) {
-        let Some(config) = tool.or_gap(config) else { continue };
-        let header = GetTopicStatsInfo { topic: topic.into() };
-        let stats = tool.ask_all(std::slice::from_ref(broker), &header).await.pop();
-        parts.extend(stats.map(|(_, stats)| TopicBrokerRow { broker, config, stats }));
-    }
-    parts.sort_by_key(|part| &part.broker.broker_name);
-    parts
-}
-
-async fn readers(tool: &CliContext, brokers: &[BrokerData], topic: &str) -> BTreeSet<String> {
-    let header = QueryTopicConsumeByWho { topic: topic.into() };
-    let lists = tool.ask_all::<GroupList>(brokers, &header).await;
-    lists.into_iter().flat_map(|(_, list)| list.group_list).collect()
-}
-
 const SETTING_NAMES: [&str; 6] =
     ["queues", "write queues", "type", "access", "attributes", "max rate"];
 
@@ -320,19 +287,6 @@ async fn describe(tool: &CliContext, name: &str) -> Result<(), AdminError> {
     Ok(())
 }
 
-/// A broker with the old attributes and the new settings of a topic.
-type TopicUpdate<'a> = (&'a BrokerData, &'a BTreeMap<String, String>, TopicConfig);
-
-async fn write(tool: &CliContext, updates: &[TopicUpdate<'_>]) -> Result<(), AdminError> {
-    for (at, (broker, old, new)) in updates.iter().enumerate() {
-        let attributes = topics::attribute_changes(old, &new.attributes);
-        let config = TopicConfig { attributes, ..new.clone() };
-        let done = updates[..at].iter().map(|update| &update.0.broker_name);
-        tool.cluster.put_topic(addr(broker), &config).await.map_err(|it| it.after(done))?;
-    }
-    Ok(())
-}
-
 async fn create(
     tool: &CliContext,
     config: &TopicConfig,
@@ -341,22 +295,13 @@ async fn create(
 ) -> Result<(), AdminError> {
     let topic = &config.topic_name;
     let brokers = tool.brokers_of(cluster).await?;
-    require_masters(&brokers)?;
-    // Ask the brokers, because a name server may not know all topics yet.
-    let mut lacking: Vec<(_, TopicConfigSerializeWrapper)> =
-        tool.ask_all(&brokers, &GetAllTopicConfig::default()).await;
-    tool.require_complete()?;
-    lacking.retain(|(_, table)| !table.topic_config_table.contains_key(topic));
-    if lacking.len() < brokers.len() && !may_exist {
+    let creation = TopicCreation::prepare(&tool.cluster, &brokers, topic).await;
+    let creation = creation.map_err(AdminError::unchanged)?;
+    if creation.exists() && !may_exist {
         let text = format!("topic {topic} exists already; `skua topic alter` changes it");
         return Err(AdminError::other(text));
     }
-    let none = BTreeMap::new();
-    let updates: Vec<_> = lacking.iter().map(|(at, _)| (*at, &none, config.clone())).collect();
-    write(tool, &updates).await?;
-    // The next command of a script needs the route.
-    topics::wait_for_route(&tool.cluster, topic, brokers.len()).await;
-    let names: Vec<_> = lacking.iter().map(|(broker, _)| &broker.broker_name).collect();
+    let names = creation.run(config).await?;
     let queues = counted(config.read_queue_nums.get().into(), "queue");
     let mut done = format!("Created topic {topic} with {queues} on {}.", joined(&names));
     if message_type(config) == "fifo" {
@@ -374,19 +319,18 @@ async fn alter(
     consent: &ConfirmArgs,
 ) -> Result<(), AdminError> {
     let brokers = tool.route(topic).await?.broker_datas;
-    require_masters(&brokers)?;
-    let parts = parts(tool, &brokers, topic).await;
-    tool.require_complete()?;
+    let change = TopicChange::prepare(&tool.cluster, &brokers, topic).await;
+    let change = change.map_err(AdminError::unchanged)?;
     let (mut updates, mut rows, mut harm) = (Vec::new(), Vec::new(), Vec::new());
-    for part in &parts {
+    for part in &change.parts {
         let new = settings.applied_to(&part.config)?;
         let values = settings_of(&part.config).into_iter().zip(settings_of(&new));
         for ((old, new), name) in values.zip(SETTING_NAMES).filter(|((old, new), _)| old != new) {
-            rows.push([part.broker.broker_name.clone(), name.to_owned(), old, new]);
+            rows.push([part.broker.clone(), name.to_owned(), old, new]);
         }
         let warnings = topics::warnings(&part.config, &new, &part.stats);
-        harm.extend(warnings.iter().map(|text| format!("On {}, {text}.", part.broker.broker_name)));
-        updates.push((part.broker, &part.config.attributes, new));
+        harm.extend(warnings.iter().map(|text| format!("On {}, {text}.", part.broker)));
+        updates.push(new);
     }
     let fields = ["broker", "setting", "old", "new"];
     let changes = rows.iter().map(|row| BTreeMap::from_iter(fields.iter().zip(row)));
@@ -396,11 +340,7 @@ async fn alter(
     let needs = if harm.is_empty() { ConfirmationKind::Nothing } else { ConfirmationKind::Yes };
     let goes = !rows.is_empty() && consent.ask(tool, &effect, needs)?;
     if goes {
-        write(tool, &updates).await?;
-        for (at, _, new) in &updates {
-            topics::update_order(&tool.cluster, topic, &at.broker_name, new.write_queue_nums)
-                .await?;
-        }
+        change.run(&updates).await?;
     }
     tool.print_change(plan, goes, &format!("Changed topic {topic}."));
     Ok(())
@@ -409,10 +349,13 @@ async fn alter(
 async fn delete(tool: &CliContext, topic: &str, consent: &ConfirmArgs) -> Result<(), AdminError> {
     let brokers = tool.route(topic).await?.broker_datas;
     Deletion::in_clusters(&tool.cluster, &brokers).await?;
-    let parts = parts(tool, &brokers, topic).await;
+    let parts =
+        topics::read(&tool.cluster, topic, &brokers).await.map_err(AdminError::unchanged)?;
     let messages = parts.iter().map(|part| topics::messages_in(&part.stats, &(0..i32::MAX))).sum();
-    let groups = readers(tool, &brokers, topic).await;
-    let names: Vec<_> = parts.iter().map(|part| &part.broker.broker_name).collect();
+    let readers =
+        tool.ask_all(&brokers, async |addr| tool.cluster.readers(addr, topic).await).await;
+    let groups = BTreeSet::from_iter(readers.into_iter().flatten());
+    let names: Vec<_> = parts.iter().map(|part| &part.broker).collect();
     let mut effect = format!(
         "Topic {topic} with {} will be deleted on {}. This cannot be undone.\n",
         counted(messages, "message"),

@@ -2,15 +2,13 @@
 
 use clap::Args;
 use serde_json::json;
-use skua_protocol::body::{BrokerData, SubscriptionGroupConfig};
+use skua_protocol::body::SubscriptionGroupConfig;
 
-use crate::client::route::require_masters;
 use crate::deletion::Deletion;
 use crate::failure::AdminError;
-use crate::groups;
+use crate::groups::{self, GroupChange};
 use crate::table::{counted, joined, table};
 use crate::verbs::arguments::ClusterName;
-use crate::verbs::lookup::addr;
 use crate::verbs::{CliContext, ConfirmArgs, ConfirmationKind};
 
 #[derive(Debug, Args)]
@@ -85,46 +83,16 @@ impl GroupSettingsArgs {
     }
 }
 
-/// Each broker with its settings of the group, if it has the group.
-async fn configs<'a>(
-    tool: &CliContext,
-    brokers: &'a [BrokerData],
-    name: &str,
-) -> Result<Vec<(&'a BrokerData, Option<SubscriptionGroupConfig>)>, AdminError> {
-    require_masters(brokers)?;
-    let mut found = Vec::new();
-    for broker in brokers {
-        let table = tool.or_gap(tool.cluster.groups(addr(broker)).await);
-        found.push((broker, table.and_then(|mut it| it.subscription_group_table.remove(name))));
-    }
-    tool.require_complete()?;
-    Ok(found)
-}
-
-async fn write(
-    tool: &CliContext,
-    updates: &[(&BrokerData, SubscriptionGroupConfig)],
-) -> Result<(), AdminError> {
-    for (at, (broker, config)) in updates.iter().enumerate() {
-        let done = updates[..at].iter().map(|update| &update.0.broker_name);
-        groups::put(&tool.cluster, addr(broker), config.clone())
-            .await
-            .map_err(|it| it.after(done))?;
-    }
-    Ok(())
-}
-
 pub(super) async fn create(tool: &CliContext, args: &CreateGroupArgs) -> Result<(), AdminError> {
     let (name, brokers) = (&args.name, tool.brokers_of(&args.cluster).await?);
     let config = args.settings.applied_to(&SubscriptionGroupConfig::new(name));
-    let lacking = configs(tool, &brokers, name).await?.into_iter().filter(|it| it.1.is_none());
-    let updates = Vec::from_iter(lacking.map(|(broker, _)| (broker, config.clone())));
-    if updates.len() < brokers.len() && !args.if_not_exists {
+    let change = GroupChange::prepare(&tool.cluster, &brokers, name).await;
+    let change = change.map_err(AdminError::unchanged)?;
+    if change.configs().next().is_some() && !args.if_not_exists {
         let text = format!("group {name} exists already; `skua group alter` changes it");
         return Err(AdminError::other(text));
     }
-    write(tool, &updates).await?;
-    let names = Vec::from_iter(updates.iter().map(|(broker, _)| &broker.broker_name));
+    let names = change.create(&config).await?;
     let kind = if config.consume_message_orderly { "ordered group" } else { "group" };
     let done = format!("Created {kind} {name} on {}.", joined(&names));
     tool.print_change(json!({"group": name, "brokers": names}), !names.is_empty(), &done);
@@ -134,16 +102,16 @@ pub(super) async fn create(tool: &CliContext, args: &CreateGroupArgs) -> Result<
 pub(super) async fn alter(tool: &CliContext, args: &AlterGroupArgs) -> Result<(), AdminError> {
     let (name, brokers) = (&args.group, tool.brokers_of(&args.cluster).await?);
     tool.group_config(&brokers, name).await?;
-    let (mut updates, mut rows, mut harm) = (Vec::new(), Vec::new(), Vec::new());
-    for (broker, old) in configs(tool, &brokers, name).await? {
-        let Some(old) = old else { continue };
-        let new = args.settings.applied_to(&old);
-        let values = settings_of(&old).into_iter().zip(settings_of(&new));
+    let change = GroupChange::prepare(&tool.cluster, &brokers, name).await;
+    let change = change.map_err(AdminError::unchanged)?;
+    let (mut rows, mut harm) = (Vec::new(), Vec::new());
+    for (broker, old) in change.configs() {
+        let new = args.settings.applied_to(old);
+        let values = settings_of(old).into_iter().zip(settings_of(&new));
         for ((old, new), name) in values.zip(SETTING_NAMES).filter(|((old, new), _)| old != new) {
-            rows.push([broker.broker_name.clone(), name.to_owned(), old, new]);
+            rows.push([broker.to_owned(), name.to_owned(), old, new]);
         }
-        harm.extend(groups::warnings(&old, &new));
-        updates.push((broker, new));
+        harm.extend(groups::warnings(old, &new));
     }
     harm.sort_unstable();
     harm.dedup();
@@ -156,7 +124,7 @@ pub(super) async fn alter(tool: &CliContext, args: &AlterGroupArgs) -> Result<()
     let needs = if harm.is_empty() { ConfirmationKind::Nothing } else { ConfirmationKind::Yes };
     let goes = !rows.is_empty() && args.consent.ask(tool, &effect, needs)?;
     if goes {
-        write(tool, &updates).await?;
+        change.alter(|old| args.settings.applied_to(old)).await?;
     }
     tool.print_change(plan, goes, &format!("Changed group {name}."));
     Ok(())

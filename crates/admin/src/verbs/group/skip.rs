@@ -1,16 +1,14 @@
 //! `skua group skip`.
 
 use serde_json::json;
-use skua_protocol::ResponseCode;
-use skua_protocol::request::SkipMessage;
 
 use crate::client::route::RoutedQueue;
 use crate::failure::AdminError;
-use crate::stored;
 use crate::survey::GroupSnapshot;
 use crate::table::{counted, span, table};
 use crate::verbs::arguments::QueuePosition;
 use crate::verbs::{CliContext, ConfirmArgs, ConfirmationKind, message};
+use crate::{groups, stored};
 
 #[derive(Debug, clap::Args)]
 pub struct SkipMessageArgs {
@@ -87,22 +85,7 @@ pub(super) async fn run(tool: &CliContext, args: &SkipMessageArgs) -> Result<(),
     );
     let goes = args.consent.ask(tool, &effect, ConfirmationKind::Yes)?;
     if goes {
-        let (group, topic) = (name.as_str().into(), topic.as_str().into());
-        let header = SkipMessage { group, topic, queue_id: queue.id, offset };
-        match tool.cluster.broker(&queue.addr, &header).await {
-            Err(java) if java.is_code(ResponseCode::RequestCodeNotSupported) => {
-                return Err(AdminError::other(format!(
-                    "{} cannot skip a message. This moves the group without a copy: `skua mqadmin \
-                     resetOffsetByTime -g {name} -t {} -b {} -q {} -o {} -s now`",
-                    queue.broker_name,
-                    header.topic,
-                    queue.addr,
-                    queue.id,
-                    offset.saturating_add(1)
-                )));
-            }
-            answer => drop(answer?),
-        }
+        groups::skip(&tool.cluster, name, (&topic, &queue, offset)).await?;
     }
     let plan = json!({"group": name, "message": message::value(&found.0, &found.1)});
     let done =
