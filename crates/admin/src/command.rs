@@ -11,13 +11,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use skua_cluster::client::dry_run::DryRun;
+use skua_cluster::client::{RawClient, route};
+use skua_cluster::deletion::Deletion;
+use skua_cluster::failure::AdminError;
+use skua_cluster::failure::UsageError;
 use skua_protocol::request::Request;
 
-use crate::client::dry_run::DryRun;
-use crate::client::{ClusterClient, route};
-use crate::deletion::Deletion;
-use crate::failure::AdminError;
-use crate::options::{OptionSpec, ParsedOptions, UsageError};
+use crate::options::{OptionSpec, ParsedOptions};
 
 /// A row of the table of commands.
 pub(crate) struct SubCommand {
@@ -48,7 +49,7 @@ pub(crate) enum ErrorPolicy {
 }
 
 pub(crate) struct CommandContext<'a> {
-    pub cluster: ClusterClient,
+    pub cluster: RawClient,
     given: ParsedOptions,
     json: bool,
     out: RefCell<&'a mut dyn Write>,
@@ -61,7 +62,7 @@ impl<'a> CommandContext<'a> {
     pub(crate) fn new(
         given: ParsedOptions,
         json: bool,
-        cluster: ClusterClient,
+        cluster: RawClient,
         out: &'a mut dyn Write,
         err: &'a mut dyn Write,
     ) -> Self {

@@ -6,6 +6,12 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use serde_json::json;
+use skua_cluster::client::consumer::Consumer;
+use skua_cluster::client::producer::{NewMessage, Producer};
+use skua_cluster::client::route::{self, RoutedQueue};
+use skua_cluster::client::{self, RawClient};
+use skua_cluster::failure::AdminError;
+use skua_cluster::{time, topics};
 use skua_protocol::body::{PERM_READ, PERM_WRITE, SubscriptionGroupConfig, TopicConfig};
 use skua_protocol::names::{MESSAGE_TYPE, retry_topic};
 use skua_protocol::properties::{KEYS, SHARDING_KEY};
@@ -13,13 +19,6 @@ use skua_protocol::record::Message;
 use skua_protocol::request::{ConsumerSendMsgBack, HeartBeat, LockBatchMq};
 use tokio::sync::oneshot;
 use tokio::time::MissedTickBehavior;
-
-use crate::client::consumer::Consumer;
-use crate::client::producer::{NewMessage, Producer};
-use crate::client::route::{self, RoutedQueue};
-use crate::client::{self, ClusterClient};
-use crate::failure::AdminError;
-use crate::{time, topics};
 
 const TRAFFIC_INTERVAL: Duration = Duration::from_secs(1);
 const RPC_TIMEOUT: Duration = Duration::from_secs(2);
@@ -113,7 +112,7 @@ impl DemoTraffic {
 }
 
 async fn run(name_servers: &[String], preparing: mpsc::Sender<()>) {
-    let connect = || ClusterClient::new(name_servers.to_vec(), RPC_TIMEOUT);
+    let connect = || RawClient::new(name_servers.to_vec(), RPC_TIMEOUT);
     let (shop, mut rounds) = (connect(), tokio::time::interval(TRAFFIC_INTERVAL));
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while prepare(&shop).await.is_err() {
@@ -138,7 +137,7 @@ async fn run(name_servers: &[String], preparing: mpsc::Sender<()>) {
 }
 
 /// Creates the topics and groups that are missing. A second start keeps what the user has changed.
-async fn prepare(cluster: &ClusterClient) -> Result<(), AdminError> {
+async fn prepare(cluster: &RawClient) -> Result<(), AdminError> {
     let brokers = Vec::from_iter(cluster.info().await?.broker_addr_table.into_values());
     brokers.first().ok_or_else(AdminError::no_broker)?;
     route::require_masters(&brokers)?;
@@ -186,7 +185,7 @@ impl DemoTopic {
 
     async fn send(
         &self,
-        cluster: &ClusterClient,
+        cluster: &RawClient,
         round: u32,
         sent: &mut i64,
     ) -> Result<(), AdminError> {
@@ -208,7 +207,7 @@ impl DemoTopic {
 }
 
 struct DemoConsumer {
-    cluster: ClusterClient,
+    cluster: RawClient,
     group: &'static str,
     topic: DemoTopic,
     fault: ConsumerFault,

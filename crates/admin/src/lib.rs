@@ -1,52 +1,29 @@
-//! The parts of `skua` that call a cluster from outside: mqadmin, the [`verbs`], `doctor` and the
-//! pages of the console.
+//! The front ends of the tools that call a cluster: mqadmin, the [`verbs`], `doctor` and the pages of the
+//! console. They parse and print, and [`skua_cluster`] does the work.
 //!
-//! [`mqadmin`] finds and runs a command of `commands`. All parts use the small RocketMQ client in
-//! [`client`], and all work with Java's name server and broker too. Lists, the doctor and the console
-//! read the snapshots of one `survey`, and show the same `findings`.
+//! [`mqadmin`] finds and runs a command of `commands`. Only these and the [`demo`] send raw requests.
 
-mod access;
-mod changes;
-pub mod client;
 mod command;
 mod commands;
 pub mod completion;
 pub mod console;
-mod dead_letters;
-mod deletion;
 pub mod demo;
 pub mod doctor;
-pub mod drain;
-pub mod failure;
-mod findings;
-mod groups;
-mod manifest;
-mod message;
 pub mod migrate;
-mod model;
 pub mod mqadmin;
-mod offsets;
 mod options;
 pub mod raft;
 mod static_topic;
-mod stored;
-mod survey;
 pub mod switch;
-pub mod table;
 mod terminal;
-pub mod text;
-pub mod time;
-pub mod topic_copy;
-mod topics;
+mod text;
 pub mod verbs;
 
 use std::future::Future;
 use std::io::{ErrorKind, IsTerminal, Write};
 use std::process::ExitCode;
 
-use failure::AdminError;
-pub use findings::example_commands;
-pub use survey::http_get;
+use skua_cluster::failure::{ACCOUNT_ADVICE, AdminError};
 use terminal::EscapingWriter;
 
 /// Runs `work` to its end on the current thread.
@@ -81,7 +58,7 @@ pub fn say(text: &str) {
 pub fn fail(what: &str, cause: &str, status: u8) -> ExitCode {
     // Servers use RocketMQ's words for a request without a signature.
     if cause.contains("username cannot be null") {
-        eprintln!("skua {what}: {cause}; {}", failure::ACCOUNT_ADVICE)
+        eprintln!("skua {what}: {cause}; {ACCOUNT_ADVICE}")
     } else {
         eprintln!("skua {what}: {cause}")
     }

@@ -5,6 +5,8 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
+use skua_cluster::failure::UsageError;
+
 /// One option. `short` may have several letters (`-qn`) or be empty.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CliOption {
@@ -80,22 +82,6 @@ impl CliOption {
     pub(crate) fn key(&self) -> &'static str {
         if self.short.is_empty() { self.long } else { self.short }
     }
-}
-
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum UsageError {
-    #[error("Unrecognized option: {0}")]
-    Unknown(String),
-    #[error("Ambiguous option: '{given}'  (could be: {})", .could_be.join(", "))]
-    Ambiguous { given: String, could_be: Vec<&'static str> },
-    #[error("Missing argument for option: {0}")]
-    MissingValue(&'static str),
-    #[error("Missing required option{}: {}", if .0.len() == 1 { "" } else { "s" }, .0.join(", "))]
-    MissingRequired(Vec<String>),
-    #[error(
-        "The option '{given}' was specified but an option from this group has already been selected: '{before}'"
-    )]
-    AlreadySelected { given: &'static str, before: &'static str },
 }
 
 /// All options that one command accepts: its own, `-h`, `-n` and [`SKUA_OPTIONS`].

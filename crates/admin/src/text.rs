@@ -4,6 +4,8 @@
 use std::fmt::{self, Display, Write};
 
 use serde_json::Value;
+pub(crate) use skua_cluster::client::route::java_queue;
+pub(crate) use skua_cluster::model::version_name;
 
 /// The columns of a table with their titles, as Java's `printf` lays them out:
 /// `{#Topic:<64}  {#QID:<4}`.
@@ -47,11 +49,6 @@ pub(crate) fn list(text: &str) -> Vec<String> {
 /// Returns the text that Java prints for a field that may be absent.
 pub(crate) fn or_null<T: Display>(value: &Option<T>) -> String {
     value.as_ref().map_or_else(|| "null".to_owned(), T::to_string)
-}
-
-/// A queue's text (Java: `MessageQueue.toString`).
-pub(crate) fn java_queue(topic: &str, broker_name: &str, id: i32) -> String {
-    format!("MessageQueue [topic={topic}, brokerName={broker_name}, queueId={id}]")
 }
 
 /// One line for each item.
@@ -149,28 +146,6 @@ pub(crate) fn java_map<K: std::fmt::Display, V: std::fmt::Display>(
     format!("{{{}}}", pairs.join(", "))
 }
 
-/// The name of a protocol version (Java: `MQVersion`). From 4.0.0 on, every minor version has ten
-/// patches, each with a snapshot before it. Older numbers follow no rule and are printed as
-/// numbers.
-pub fn version_name(version: i32) -> String {
-    const V4_0_0_SNAPSHOT: i32 = 212;
-    const VERSIONS_PER_MINOR: i32 = 20;
-    const VERSIONS_PER_MAJOR: i32 = 10 * VERSIONS_PER_MINOR;
-    let Some(ordinal) = version.checked_sub(V4_0_0_SNAPSHOT).filter(|ordinal| *ordinal >= 0) else {
-        return format!("version {version}");
-    };
-    if ordinal >= 2 * VERSIONS_PER_MAJOR {
-        return "HIGHER_VERSION".to_owned();
-    }
-    let (major, minor, patch) = (
-        4 + ordinal / VERSIONS_PER_MAJOR,
-        ordinal % VERSIONS_PER_MAJOR / VERSIONS_PER_MINOR,
-        ordinal % VERSIONS_PER_MINOR / 2,
-    );
-    let snapshot = if ordinal % 2 == 0 { "_SNAPSHOT" } else { "" };
-    format!("V{major}_{minor}_{patch}{snapshot}")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -196,24 +171,6 @@ mod tests {
             pretty_json(&value),
             "{\n\t\"a\":{\n\t\t0:\"x:1\"\n\t},\n\t\"b\":[],\n\t\"c\":[\n\t\t1,\n\t\t{}\n\t],\n\t\"d\\\"\":null\n}"
         );
-    }
-
-    #[test]
-    fn versions_have_javas_names() {
-        for (version, name) in [
-            (213, "V4_0_0"),
-            (313, "V4_5_0"),
-            (401, "V4_9_4"),
-            (409, "V4_9_8"),
-            (413, "V5_0_0"),
-            (475, "V5_3_1"),
-            (512, "V5_5_0_SNAPSHOT"),
-            (513, "V5_5_0"),
-            (612, "HIGHER_VERSION"),
-            (121, "version 121"),
-        ] {
-            assert_eq!(version_name(version), name);
-        }
     }
 
     #[test]

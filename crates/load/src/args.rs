@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::{Parser, Subcommand, ValueEnum};
-use skua_admin::client::{ClusterClient, split_addresses};
+use skua_cluster::client::{RawClient, split_addresses};
 use skua_protocol::command::HeaderCodec;
 
 use crate::numbers::parse_seconds;
@@ -231,8 +231,8 @@ impl CommonArgs {
         crate::seconds(self.timeout)
     }
 
-    pub(crate) fn cluster(&self) -> ClusterClient {
-        ClusterClient::new(split_addresses(&self.namesrv), self.timeout())
+    pub(crate) fn cluster(&self) -> RawClient {
+        RawClient::new(split_addresses(&self.namesrv), self.timeout())
     }
 }
 

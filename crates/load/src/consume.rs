@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use skua_admin::client::consumer::{Consumer, StartPosition, TOOLS_GROUP};
-use skua_admin::client::route::RoutedQueue;
+use skua_cluster::client::consumer::{Consumer, StartPosition, TOOLS_GROUP};
+use skua_cluster::client::route::RoutedQueue;
 use skua_protocol::header::ToFields;
 use skua_protocol::record::{PeekedRecord, Record, next};
 use skua_protocol::request::{PULL_SUBSCRIPTION, PULL_SUSPEND, PullMessage};

@@ -30,8 +30,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use serde::Serialize;
-use skua_admin::client::route;
-use skua_admin::failure::AdminError;
+use skua_cluster::client::route;
+use skua_cluster::failure::AdminError;
 
 use args::{BenchCommand, CommonArgs, ConnectArgs, ConsumeArgs, NamesrvArgs, ProduceArgs};
 use connection::ConnectionError;

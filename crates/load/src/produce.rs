@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use skua_admin::client::route::RoutedQueue;
+use skua_cluster::client::route::RoutedQueue;
 use skua_protocol::header::{ExtFields, ToFields};
 use skua_protocol::message_id::parse_offset_id;
 use skua_protocol::names::AUTO_CREATE_TOPIC;

@@ -1,9 +1,9 @@
 //! The queues that a run uses. Topics that do not exist are created.
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use skua_admin::client::route::{self, RoutedQueue};
-use skua_admin::client::{self, ClusterClient};
-use skua_admin::failure::AdminError;
+use skua_cluster::client::route::{self, RoutedQueue};
+use skua_cluster::client::{self, RawClient};
+use skua_cluster::failure::AdminError;
 use skua_protocol::ResponseCode;
 use skua_protocol::body::{PERM_READ, PERM_WRITE, RouteData, TopicConfig, TopicConfigList};
 use skua_protocol::json;
@@ -26,7 +26,7 @@ impl TargetTopic {
     /// The queues of each topic that `choose` selects. Missing topics are created with `queues`
     /// queues. With the address of a `broker`, no name server is needed.
     pub(crate) async fn find_all(
-        cluster: &ClusterClient,
+        cluster: &RawClient,
         topics: &[String],
         broker: Option<&str>,
         queues: i32,
@@ -80,7 +80,7 @@ impl TargetTopic {
 /// Creates topics. Many go in lists, because a broker writes all its topics to a file after each
 /// request, which would take minutes for thousands of requests.
 async fn create_all(
-    cluster: &ClusterClient,
+    cluster: &RawClient,
     addr: &str,
     topics: &[String],
     queues: i32,
@@ -98,7 +98,7 @@ async fn create_all(
 }
 
 /// Waits until the brokers have registered a new topic with the name servers.
-async fn wait_for_route(cluster: &ClusterClient, topic: &str) -> Result<RouteData, AdminError> {
+async fn wait_for_route(cluster: &RawClient, topic: &str) -> Result<RouteData, AdminError> {
     let mut tries = 0;
     loop {
         match cluster.route(topic).await {

@@ -8,9 +8,9 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use skua_admin::client::{CALL_TIMEOUT, ClientRuntime, ClusterClient};
-use skua_admin::drain::{BrokerDrain, DrainOptions, DrainStatus, IgnoredBacklog};
 use skua_checker::{Anomaly, Event, EventKind, MessageKind};
+use skua_cluster::client::{CALL_TIMEOUT, ClientRuntime, ClusterClient};
+use skua_cluster::drain::{BrokerDrain, DrainOptions, DrainStatus, IgnoredBacklog};
 use skua_protocol::body::{KvTable, PERM_WRITE, RouteData, SummaryPage, TopicSummary};
 use skua_protocol::names::{CHECK_MAX_TIME_TOPIC, SCHEDULE_TOPIC, TIMER_TOPIC};
 use skua_protocol::request::GetRouteInfoByTopic;

@@ -139,7 +139,7 @@ pub(crate) enum MigrateCommand {
     /// Take from a running RocketMQ broker what Skua cannot read from its store
     Prepare(crate::tools::prepare::MigratePrepareArgs),
     /// Wait until a server does its work again
-    Wait(skua_admin::migrate::wait::MigrateWaitArgs),
+    Wait(skua_admin::migrate::MigrateWaitArgs),
 }
 
 /// The address of the console, and the variable by which the image changes it.
@@ -149,7 +149,7 @@ pub(crate) const CONSOLE_LISTEN_ENV_VAR: &str = "SKUA_CONSOLE_LISTEN";
 #[derive(Args)]
 pub(crate) struct ConsoleArgs {
     #[command(flatten)]
-    pub namesrv: skua_admin::client::NameServerArgs,
+    pub namesrv: skua_cluster::client::NameServerArgs,
     /// Where to listen. On a network address, everybody who reaches it sees the console, unless the
     /// cluster checks users
     #[arg(long, value_name = "IP:PORT", env = CONSOLE_LISTEN_ENV_VAR, default_value = CONSOLE_LISTEN_ADDR)]
@@ -397,7 +397,7 @@ mod tests {
 
     #[test]
     fn every_command_that_a_finding_prints_is_accepted() {
-        let commands = skua_admin::example_commands();
+        let commands = skua_cluster::findings::example_commands();
         assert!(commands.len() > 40, "{commands:?}");
         for line in commands {
             let cli = Cli::try_parse_from(line.split(' '));

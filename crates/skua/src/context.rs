@@ -10,11 +10,11 @@ use std::sync::OnceLock;
 use anyhow::{Context as _, bail, ensure};
 use clap::{Args, Command, Parser, Subcommand};
 use serde::{Deserialize, Serialize};
-use skua_admin::client::split_addresses;
 use skua_admin::mqadmin::defaults;
 use skua_admin::say;
 use skua_admin::verbs::read_password;
-use skua_admin::verbs::table::{joined, table};
+use skua_cluster::client::split_addresses;
+use skua_cluster::table::{joined, table};
 use skua_remoting::tls::{ClientTls, ClientTlsOptions, KeyFiles};
 
 const NAMESRV_ENV_VAR: &str = "NAMESRV_ADDR";

@@ -76,7 +76,7 @@ pub fn main() -> ExitCode {
     );
     if calls {
         match security::tool_options() {
-            Ok(options) => skua_admin::client::connect_with(options),
+            Ok(options) => skua_cluster::client::connect_with(options),
             Err(error) => {
                 eprintln!("skua: {}", with_causes(&error));
                 return ExitCode::FAILURE;
@@ -125,7 +125,7 @@ pub fn main() -> ExitCode {
             return skua_admin::migrate::check(&args);
         }
         CliCommand::Migrate(MigrateCommand::Wait(args)) => {
-            return skua_admin::migrate::wait::run(&args);
+            return skua_admin::migrate::wait(&args);
         }
         CliCommand::Migrate(MigrateCommand::Prepare(args)) => server::broker_settings(&args.config)
             .and_then(|settings| tools::prepare::run(&args, settings)),

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail, ensure};
 use clap::{Args, ValueEnum};
 use rustix::process::{Pid, Signal, kill_process};
-use skua_admin::client::split_addresses;
 use skua_admin::demo::DemoTraffic;
+use skua_cluster::client::split_addresses;
 use skua_config::{Properties, addresses};
 use tokio::sync::mpsc;
 

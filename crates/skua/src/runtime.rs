@@ -158,7 +158,7 @@ impl Network for TcpNetwork {
         path: &'a str,
         limit: Duration,
     ) -> ScopedFuture<'a, Option<String>> {
-        Box::pin(skua_admin::http_get(addr, path, limit))
+        Box::pin(skua_cluster::survey::http_get(addr, path, limit))
     }
 
     fn caller(&self, options: RpcOptions) -> Arc<dyn RpcTransport> {

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context;
-use skua_admin::client::split_addresses;
+use skua_cluster::client::split_addresses;
 use skua_config::{ConfigWarning, Environment, Properties, ServerRole, Settings};
 use skua_node::{RepairPeers, RestartRequired, group_options, host_and_port};
 use skua_protocol::PhysicalOffset;

@@ -4,6 +4,7 @@ use std::fmt;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use skua_cluster::failure::AdminError;
 use skua_protocol::body::{AclInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
 use skua_protocol::json;
 use skua_protocol::request::{
@@ -12,7 +13,6 @@ use skua_protocol::request::{
 };
 
 use crate::command::{CommandContext, ErrorPolicy, SubCommand, SuccessMessage};
-use crate::failure::AdminError;
 use crate::options::{OptionSpec, alternative, required, value};
 use crate::text::{self, Columns};
 

@@ -5,14 +5,14 @@ use std::fmt;
 
 use serde::Serialize;
 use serde_json::json;
+use skua_cluster::client::route;
+use skua_cluster::failure::{AdminError, ServerRole};
 use skua_config::properties;
 use skua_protocol::header::ExtFields;
 use skua_protocol::request::{AddBroker, RemoveBroker, SwitchTimerEngine, UpdateBrokerConfig};
 use skua_protocol::{Command, RequestCode};
 
-use crate::client::route;
 use crate::command::{CommandContext, ErrorPolicy, SubCommand, SuccessMessage};
-use crate::failure::{AdminError, ServerRole};
 use crate::options::{CliOption, OptionSpec, alternative, required, value};
 use crate::text;
 

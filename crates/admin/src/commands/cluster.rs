@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::Serialize;
+use skua_cluster::client::{self, route};
+use skua_cluster::failure::AdminError;
+use skua_cluster::time;
 use skua_protocol::body::ClusterInfo;
 
-use crate::client::{self, route};
 use crate::command::{CommandContext, SubCommand};
-use crate::failure::AdminError;
 use crate::options::{flag, value};
 use crate::text::Columns;
-use crate::time;
 
 pub(crate) const CLUSTER_LIST: SubCommand = SubCommand {
     name: "clusterList",

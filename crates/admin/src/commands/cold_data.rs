@@ -1,6 +1,8 @@
 //! Reads of messages that are no longer in memory: limits for each group, and read-ahead.
 
 use serde_json::{Value, json};
+use skua_cluster::failure::AdminError;
+use skua_cluster::time;
 use skua_config::properties;
 use skua_protocol::Millis;
 use skua_protocol::request::{
@@ -10,9 +12,8 @@ use skua_protocol::request::{
 
 use super::broker::titled;
 use crate::command::{CommandContext, ErrorPolicy, SubCommand};
-use crate::failure::AdminError;
 use crate::options::{required, value};
-use crate::{text, time};
+use crate::text;
 
 pub(crate) const GET_COLD_DATA_FLOW_CTR_INFO: SubCommand = SubCommand {
     name: "getColdDataFlowCtrInfo",

@@ -4,24 +4,24 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::Serialize;
+use skua_cluster::client::route;
+use skua_cluster::failure::AdminError;
+use skua_cluster::time;
 use skua_protocol::Millis;
 use skua_protocol::ResponseCode;
 use skua_protocol::body::{
     Connection, ConsumeStats, ConsumeType, ConsumerConnection, ConsumerRunningInfo, MessageModel,
     MessageQueue, ProducerConnection, ProducerTable,
 };
+use skua_protocol::names::{RETRY_PREFIX, retry_topic};
 use skua_protocol::request::{
     GetAllProducerInfo, GetConsumerConnectionList, GetConsumerRunningInfo,
     GetProducerConnectionList,
 };
 
-use crate::client::route;
 use crate::command::{CommandContext, SubCommand};
-use crate::failure::AdminError;
 use crate::options::{required, value};
 use crate::text::{self, Columns};
-use crate::time;
-use skua_protocol::names::{RETRY_PREFIX, retry_topic};
 
 pub(crate) const CONSUMER_PROGRESS: SubCommand = SubCommand {
     name: "consumerProgress",

@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::Serialize;
+use skua_cluster::client::{ServerResponse, split_addresses};
+use skua_cluster::failure::{AdminError, ServerRole};
+use skua_cluster::time;
 use skua_config::properties;
 use skua_protocol::Command;
 use skua_protocol::body::ElectMasterBody;
@@ -13,11 +16,9 @@ use skua_protocol::request::{
     UpdateControllerConfig,
 };
 
-use crate::client::{ServerResponse, split_addresses};
 use crate::command::{CommandContext, SubCommand, SuccessMessage};
-use crate::failure::{AdminError, ServerRole};
 use crate::options::{flag, required, value};
-use crate::{text, time};
+use crate::text;
 
 pub(crate) const GET_CONTROLLER_META_DATA: SubCommand = SubCommand {
     name: "getControllerMetaData",

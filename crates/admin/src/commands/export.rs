@@ -5,22 +5,23 @@ use std::path::Path;
 
 use serde::Serialize;
 use serde_json::{Map, Value, json};
+use skua_cluster::client::route;
+use skua_cluster::failure::AdminError;
+use skua_cluster::time;
 use skua_protocol::body::{
     SubscriptionGroupConfig, SubscriptionGroupTable, TopicConfig, TopicConfigSerializeWrapper,
     TopicList,
+};
+use skua_protocol::names::{
+    HALF_TOPIC, SCHEDULE_TOPIC, SYSTEM_GROUP_PREFIX, SYSTEM_TOPIC_PREFIX, is_of_group,
 };
 use skua_protocol::request::{GetSystemTopicListFromBroker, PopRollback};
 
 use super::consumer::connections;
 use super::statistics::{broker_stats, day_sum};
-use crate::client::route;
 use crate::command::{CommandContext, SubCommand, SuccessMessage};
-use crate::failure::AdminError;
 use crate::options::{flag, required, value};
-use crate::{text, time};
-use skua_protocol::names::{
-    HALF_TOPIC, SCHEDULE_TOPIC, SYSTEM_GROUP_PREFIX, SYSTEM_TOPIC_PREFIX, is_of_group,
-};
+use crate::text;
 
 const DEFAULT_FOLDER: &str = "/tmp/rocketmq/export";
 

@@ -2,19 +2,19 @@
 
 use bytestring::ByteString;
 use serde_json::json;
+use skua_cluster::client::route;
+use skua_cluster::failure::AdminError;
 use skua_protocol::body::{GroupRetryPolicy, SubscriptionGroupConfig, SubscriptionGroupConfigList};
+use skua_protocol::names::{dlq_topic, retry_topic};
 use skua_protocol::request::{
     DeleteSubscriptionGroup, UpdateAndCreateSubscriptionGroup, UpdateAndCreateSubscriptionGroupList,
 };
 use skua_protocol::{QueueCount, json};
 
 use super::topic;
-use crate::client::route;
 use crate::command::{CommandContext, ErrorPolicy, SubCommand, SuccessMessage};
-use crate::failure::AdminError;
 use crate::options::{OptionSpec, alternative, required, value};
 use crate::text;
-use skua_protocol::names::{dlq_topic, retry_topic};
 
 pub(crate) const UPDATE_SUB_GROUP: SubCommand = SubCommand {
     name: "updateSubGroup",

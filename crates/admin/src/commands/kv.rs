@@ -1,11 +1,11 @@
 //! The key-value configuration of the name servers, and the queues of ordered topics in it.
 
 use serde_json::json;
+use skua_cluster::failure::AdminError;
 use skua_protocol::names::ORDER_TOPIC_CONFIG;
 use skua_protocol::request::{GetKvConfig, GetKvConfigResponse};
 
 use crate::command::{CommandContext, SubCommand, SuccessMessage};
-use crate::failure::AdminError;
 use crate::options::{required, value};
 
 pub(crate) const UPDATE_KV_CONFIG: SubCommand = SubCommand {

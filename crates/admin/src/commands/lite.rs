@@ -5,6 +5,9 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use skua_cluster::client::route;
+use skua_cluster::failure::AdminError;
+use skua_cluster::time;
 use skua_protocol::Millis;
 use skua_protocol::body::{ConsumeOffset, TopicOffset};
 use skua_protocol::names::LITE_PREFIX;
@@ -13,12 +16,9 @@ use skua_protocol::request::{
     Request, TriggerLiteDispatch,
 };
 
-use crate::client::route;
 use crate::command::{CommandContext, SubCommand};
-use crate::failure::AdminError;
 use crate::options::{OptionSpec, alternative, flag, required, value};
 use crate::text::{self, Columns};
-use crate::time;
 
 /// Default number of lite topics that getLiteGroupInfo prints.
 const DEFAULT_TOP_K: i32 = 20;

@@ -5,18 +5,18 @@ mod details;
 use std::fmt;
 
 use serde::Serialize;
+use skua_cluster::client::ClusterClient;
+use skua_cluster::client::consumer::{Consumer, PullStatus};
+use skua_cluster::client::producer::{NewMessage, Producer};
+use skua_cluster::client::route::{self, RoutedQueue};
+use skua_cluster::failure::AdminError;
+use skua_cluster::message::{MessageFields, plain_body, properties};
+use skua_cluster::stored::{by_offset_id, search};
 use skua_protocol::ResponseCode;
-use skua_protocol::message_id::parse_offset_id;
 use skua_protocol::record::Message;
-use skua_protocol::request::{ConsumeMessageDirectly, QueryMessage, ViewMessageById};
+use skua_protocol::request::{ConsumeMessageDirectly, QueryMessage};
 
-use crate::client::ClusterClient;
-use crate::client::consumer::{Consumer, PullStatus};
-use crate::client::producer::{NewMessage, Producer};
-use crate::client::route::{self, RoutedQueue};
 use crate::command::{CommandContext, SubCommand, SuccessMessage};
-use crate::failure::AdminError;
-use crate::message::{MessageFields, plain_body, properties};
 use crate::options::{flag, required, value};
 use crate::text::{self, Columns};
 use details::show;
@@ -113,32 +113,6 @@ pub(crate) fn check_charset(
     context.parsed(option, "UTF-8", known).map(drop)
 }
 
-/// The messages with the key in `header`, each with the name of its broker. Asks the brokers of
-/// `route_topic`.
-pub(crate) async fn search(
-    cluster: &ClusterClient,
-    route_topic: &str,
-    header: &QueryMessage,
-) -> Result<Vec<(String, Message)>, AdminError> {
-    let mut found = Vec::new();
-    for broker in cluster.route(route_topic).await?.broker_datas {
-        let Some(addr) = route::any_addr(&broker) else { continue };
-        let messages = match cluster.broker(addr, header).await {
-            Err(none) if none.is_code(ResponseCode::QueryNotFound) => continue,
-            answer => answer?.messages()?,
-        };
-        found.extend(messages.into_iter().map(|message| (broker.broker_name.clone(), message)));
-    }
-    // The index holds only hashes of keys, and two keys may have the same hash.
-    found.retain(|(_, message)| match header.unique_key_query {
-        _ if message.topic != header.topic => false,
-        Some(true) => message.unique_id() == Some(&header.key),
-        _ if header.index_type.as_deref() == Some("T") => message.tags() == Some(&header.key),
-        _ => message.properties().keys().any(|key| key == &*header.key),
-    });
-    Ok(found)
-}
-
 /// As [`search`], but no message is an error with Java's text.
 pub(crate) async fn query(
     cluster: &ClusterClient,
@@ -153,27 +127,6 @@ pub(crate) async fn query(
         )));
     }
     Ok(found.into_iter().map(|(_, message)| message).collect())
-}
-
-/// The message with this offset id, or `None` if `id` is a unique id.
-pub(crate) async fn by_offset_id(
-    cluster: &ClusterClient,
-    topic: &str,
-    id: &str,
-) -> Result<Option<Message>, AdminError> {
-    let Ok((addr, offset)) = parse_offset_id(id) else { return Ok(None) };
-    let header = ViewMessageById {
-        topic: Some(topic.into()),
-        offset: i64::try_from(offset.0).unwrap_or(-1),
-    };
-    // A unique id has the same form, but no valid address and offset.
-    if addr.port() == 0 || header.offset < 0 {
-        return Ok(None);
-    }
-    match cluster.broker(&addr.to_string(), &header).await {
-        Ok(answer) => Ok(answer.messages()?.into_iter().next()),
-        Err(_) => Ok(None),
-    }
 }
 
 async fn find(context: &CommandContext<'_>, topic: &str, id: &str) -> Result<Message, AdminError> {

@@ -1,6 +1,7 @@
 //! The configuration of the name servers, and the write permission of brokers.
 
 use serde_json::json;
+use skua_cluster::failure::AdminError;
 use skua_config::properties;
 use skua_protocol::request::{
     AddWritePermOfBroker, AddWritePermOfBrokerResponse, GetNamesrvConfig, Request,
@@ -9,7 +10,6 @@ use skua_protocol::request::{
 
 use super::broker::ConfigOutput;
 use crate::command::{CommandContext, SubCommand, SuccessMessage};
-use crate::failure::AdminError;
 use crate::options::required;
 
 pub(crate) const WIPE_WRITE_PERM: SubCommand = SubCommand {

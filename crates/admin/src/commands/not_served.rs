@@ -1,8 +1,9 @@
 //! Commands of RocketMQ for features that Skua does not have. They have their help, and fail with
 //! the reason.
 
+use skua_cluster::failure::AdminError;
+
 use crate::command::{CommandContext, SubCommand};
-use crate::failure::AdminError;
 use crate::options::{required, value};
 
 const ROCKSDB_UNSUPPORTED_TEXT: &str = "Skua keeps its configuration in JSON files and its consume queues in files of RocketMQ's default format; it has no RocksDB to read";

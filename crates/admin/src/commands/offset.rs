@@ -3,20 +3,20 @@
 use std::fmt;
 
 use serde::Serialize;
+use skua_cluster::client::consumer::Consumer;
+use skua_cluster::client::route::{self, RoutedQueue};
+use skua_cluster::failure::AdminError;
+use skua_cluster::offsets::{LATEST_TIMESTAMP, reset_request};
+use skua_cluster::time;
 use skua_protocol::Millis;
 use skua_protocol::body::{MessageQueue, ResetOffsets};
+use skua_protocol::names::retry_topic;
 use skua_protocol::request::UpdateConsumerOffset;
 
 use super::consumer::consume_stats;
-use crate::client::consumer::Consumer;
-use crate::client::route::{self, RoutedQueue};
 use crate::command::{CommandContext, SubCommand, SuccessMessage};
-use crate::failure::AdminError;
-use crate::offsets::{LATEST_TIMESTAMP, reset_request};
 use crate::options::{required, value};
 use crate::text::{self, Columns};
-use crate::time;
-use skua_protocol::names::retry_topic;
 
 pub(crate) const RESET_OFFSET_BY_TIME: SubCommand = SubCommand {
     name: "resetOffsetByTime",

@@ -7,17 +7,18 @@ use std::fmt;
 use bytes::Bytes;
 use serde::Serialize;
 use serde_json::json;
+use skua_cluster::client::consumer::{Consumer, PullResult, PullStatus};
+use skua_cluster::client::route::{self, RoutedQueue};
+use skua_cluster::failure::AdminError;
+use skua_cluster::message::{MessageFields, plain_body};
+use skua_cluster::time;
 use skua_protocol::record::{Message, NewRecord, body_crc};
 use skua_protocol::{Millis, QueueId};
 
 use super::message::{check_charset, queue_at};
-use crate::client::consumer::{Consumer, PullResult, PullStatus};
-use crate::client::route::{self, RoutedQueue};
 use crate::command::{CommandContext, SubCommand};
-use crate::failure::AdminError;
-use crate::message::{MessageFields, plain_body};
 use crate::options::{required, value};
-use crate::{text, time};
+use crate::text;
 
 /// Largest compaction log that is read, in bytes.
 const DUMP_LEN_MAX: u64 = 4 * 1024 * 1024 * 1024;

@@ -6,15 +6,15 @@ use std::fmt;
 
 use serde::Serialize;
 use serde_json::json;
+use skua_cluster::client::route;
+use skua_cluster::failure::AdminError;
 use skua_protocol::body::{
     ConsumeQueueEntries, MessageQueue, MessageRequestMode, MessageRequestModeConfig,
 };
 use skua_protocol::json;
 use skua_protocol::request::{QueryConsumeQueue, SetMessageRequestMode};
 
-use crate::client::route;
 use crate::command::{CommandContext, ErrorPolicy, SubCommand, SuccessMessage};
-use crate::failure::AdminError;
 use crate::options::{required, value};
 use crate::text;
 

@@ -3,18 +3,18 @@
 use std::fmt;
 
 use serde::Serialize;
+use skua_cluster::client::route;
+use skua_cluster::failure::AdminError;
+use skua_cluster::time;
 use skua_protocol::Millis;
 use skua_protocol::body::{BrokerReplicasInfo, EpochCache, HaRuntimeInfo, ReplicaIdentity};
 use skua_protocol::json;
 use skua_protocol::request::{ControllerGetSyncStateData, GetBrokerEpochCache, GetBrokerHaStatus};
 
 use super::controller;
-use crate::client::route;
 use crate::command::{CommandContext, SubCommand};
-use crate::failure::AdminError;
 use crate::options::{OptionSpec, alternative, required, value};
 use crate::text::{self, Columns};
-use crate::time;
 
 pub(crate) const HA_STATUS: SubCommand = SubCommand {
     name: "haStatus",

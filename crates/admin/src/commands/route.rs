@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::Serialize;
+use skua_cluster::client::route;
+use skua_cluster::failure::AdminError;
+use skua_cluster::time;
 use skua_protocol::Millis;
 use skua_protocol::body::RouteData;
 
-use crate::client::route;
 use crate::command::{CommandContext, SubCommand};
-use crate::failure::AdminError;
 use crate::options::{flag, required, value};
 use crate::text::{self, Columns};
-use crate::time;
 
 pub(crate) const TOPIC_ROUTE: SubCommand = SubCommand {
     name: "topicRoute",

@@ -7,17 +7,18 @@ use std::time::Duration;
 
 use serde::Serialize;
 use serde_json::json;
+use skua_cluster::client::route;
+use skua_cluster::failure::AdminError;
+use skua_cluster::time;
 use skua_protocol::Millis;
 use skua_protocol::body::{ConsumerRunningInfo, MessageQueue, ProcessQueueInfo};
+use skua_protocol::names::retry_topic;
 use skua_protocol::request::GetConsumerRunningInfo;
 
 use super::consumer::{connections, progress_of_all};
-use crate::client::route;
 use crate::command::{CommandContext, SubCommand};
-use crate::failure::AdminError;
 use crate::options::{flag, required, value};
-use crate::{text, time};
-use skua_protocol::names::retry_topic;
+use crate::text;
 
 /// Pause between two rounds of startMonitoring (Java: `MonitorConfig.roundInterval`).
 const MONITOR_INTERVAL: Duration = Duration::from_secs(60);

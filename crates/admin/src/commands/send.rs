@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use serde::Serialize;
 use serde_json::json;
+use skua_cluster::client::producer::{NewMessage, Producer, SendReceipt};
+use skua_cluster::client::route::{self, RoutedQueue};
+use skua_cluster::failure::AdminError;
+use skua_cluster::time;
 
-use crate::client::producer::{NewMessage, Producer, SendReceipt};
-use crate::client::route::{self, RoutedQueue};
 use crate::command::{CommandContext, SubCommand};
-use crate::failure::AdminError;
 use crate::options::{required, value};
 use crate::text::{self, Columns};
-use crate::time;
 
 const PRODUCER_GROUP: &str = "TOOLS_PRODUCER";
 

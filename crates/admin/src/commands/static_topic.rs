@@ -3,20 +3,21 @@
 use std::collections::BTreeSet;
 
 use bytestring::ByteString;
+use skua_cluster::client::route;
+use skua_cluster::failure::{AdminError, ServerRole};
+use skua_cluster::time;
 use skua_protocol::body::ClusterInfo;
 use skua_protocol::json;
+use skua_protocol::names::AUTO_CREATE_TOPIC;
 use skua_protocol::request::{GetTopicConfig, UpdateAndCreateStaticTopic};
 use skua_protocol::{Command, ResponseCode};
 
-use crate::client::route;
 use crate::command::{CommandContext, SubCommand, SuccessMessage};
-use crate::failure::{AdminError, ServerRole};
 use crate::options::{OptionSpec, alternative, required, value};
 use crate::static_topic::{
     MappingsByBroker, RemappingKind, RemappingPlan, TopicConfigAndMapping, empty_part,
 };
-use crate::{text, time};
-use skua_protocol::names::AUTO_CREATE_TOPIC;
+use crate::text;
 
 /// Largest number of logical queues.
 const LOGICAL_QUEUES_MAX: i32 = 65_536;

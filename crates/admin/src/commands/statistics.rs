@@ -4,19 +4,19 @@ use std::fmt;
 use std::time::Duration;
 
 use serde::Serialize;
+use skua_cluster::client::{self, route};
+use skua_cluster::failure::{AdminError, ServerRole};
+use skua_cluster::time;
 use skua_protocol::body::{BrokerConsumeStats, BrokerStats, BrokerStatsItem, MessageQueue};
+use skua_protocol::names::{is_of_group, retry_topic};
 use skua_protocol::request::{GetBrokerConsumeStats, ViewBrokerStatsData};
 use skua_protocol::{Command, Millis};
 
 use super::consumer::consume_stats;
 use super::topic::groups_of;
-use crate::client::{self, route};
 use crate::command::{CommandContext, SubCommand};
-use crate::failure::{AdminError, ServerRole};
 use crate::options::{flag, required, value};
 use crate::text::{self, Columns};
-use crate::time;
-use skua_protocol::names::{is_of_group, retry_topic};
 
 /// Longest wait for the table of all groups (Java's default for `-t`).
 const CONSUME_STATS_TIMEOUT: Duration = Duration::from_secs(50);

@@ -5,20 +5,20 @@ use std::fmt;
 
 use serde::Serialize;
 use serde_json::json;
+use skua_cluster::client::route;
+use skua_cluster::failure::AdminError;
+use skua_cluster::topics::merge_order;
 use skua_protocol::body::{
     ClusterInfo, PERM_READ, PERM_WRITE, RouteData, TopicConfig, TopicConfigList, TopicFilterType,
 };
 use skua_protocol::json;
 use skua_protocol::names::ORDER_TOPIC_CONFIG;
+use skua_protocol::names::is_of_group;
 use skua_protocol::request::UpdateAndCreateTopicList;
 
-use crate::client::route;
 use crate::command::{CommandContext, ErrorPolicy, SubCommand, SuccessMessage};
-use crate::failure::AdminError;
 use crate::options::{OptionSpec, alternative, flag, required, value};
 use crate::text;
-use crate::topics::merge_order;
-use skua_protocol::names::is_of_group;
 
 pub(crate) const UPDATE_TOPIC: SubCommand = SubCommand {
     name: "updateTopic",

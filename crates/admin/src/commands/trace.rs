@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::Serialize;
+use skua_cluster::failure::AdminError;
+use skua_cluster::message::plain_body;
+use skua_cluster::time;
 use skua_protocol::Millis;
+use skua_protocol::names::TRACE_TOPIC;
 use skua_protocol::record::Message;
 use skua_protocol::request::QueryMessage;
 
 use super::message;
 use crate::command::{CommandContext, SubCommand};
-use crate::failure::AdminError;
-use crate::message::plain_body;
 use crate::options::{required, value};
 use crate::text::Columns;
-use crate::time;
-use skua_protocol::names::TRACE_TOPIC;
 
 /// The separators of records and of their fields (Java: `TraceConstants`).
 const RECORD_SEPARATOR: char = '\u{2}';

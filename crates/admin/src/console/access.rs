@@ -2,12 +2,12 @@
 
 use serde::Deserialize;
 use serde_json::{Value, json};
+use skua_cluster::access::{self, AclRule, ClusterAcl};
+use skua_cluster::client::ClusterClient;
+use skua_cluster::failure::AdminError;
 use skua_protocol::body::UserInfo;
 
 use super::DeleteRequest;
-use crate::access::{self, AclRule, ClusterAcl};
-use crate::client::ClusterClient;
-use crate::failure::AdminError;
 
 pub(crate) async fn show(cluster: &ClusterClient, name: &str) -> Result<Value, AdminError> {
     Ok(json!(ClusterAcl::read(cluster, name).await?))

@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
+use skua_cluster::changes::{self, AuditEntry};
+use skua_cluster::client::{self, ClusterClient, route};
+use skua_cluster::failure::AdminError;
+use skua_cluster::raft;
+use skua_cluster::switch::MasterSwitch;
 use skua_protocol::body::BrokerData;
 use skua_protocol::request::RaftControl;
 
 use super::lists::{paged, search};
 use super::{QueryParams, changed_meanwhile};
-use crate::changes::{self, AuditEntry};
-use crate::client::{self, ClusterClient, route};
-use crate::failure::AdminError;
-use crate::raft;
-use crate::switch::MasterSwitch;
 
 /// Longest wait for a change of roles. An HTTP connection may be closed after a minute.
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(55);

@@ -4,6 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use skua_cluster::client::route::any_addr;
+use skua_cluster::client::{ClusterClient, several};
+use skua_cluster::deletion::Deletion;
+use skua_cluster::failure::AdminError;
+use skua_cluster::groups::{self, GroupChange, configs};
+use skua_cluster::offsets::{self, OffsetResetEffect};
+use skua_cluster::survey::subscriptions::{CLIENT_QUERY_TIMEOUT, filters};
+use skua_cluster::{stored, time};
 use skua_protocol::Millis;
 use skua_protocol::body::{BrokerData, Connection, SubscriptionGroupConfig};
 use skua_protocol::names;
@@ -11,14 +19,7 @@ use skua_protocol::names;
 use super::lists::group_row;
 use super::metrics::GroupMetrics;
 use super::{DeleteRequest, LatestMeasurements, QueryParams, changed_meanwhile, leading, topics};
-use crate::client::route::any_addr;
-use crate::client::{ClusterClient, several};
-use crate::deletion::Deletion;
-use crate::failure::AdminError;
-use crate::groups::{self, GroupChange, configs};
-use crate::offsets::{self, OffsetResetEffect};
-use crate::survey::subscriptions::{CLIENT_QUERY_TIMEOUT, filters};
-use crate::{stored, text, time};
+use crate::text;
 
 /// One address of each broker, except those of `without`.
 async fn brokers(cluster: &ClusterClient, without: &[String]) -> Result<Vec<String>, AdminError> {

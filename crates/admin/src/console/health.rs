@@ -3,12 +3,12 @@
 use std::collections::HashMap;
 
 use serde::Serialize;
+use skua_cluster::findings::catalogue::SubjectKind;
+use skua_cluster::findings::{self, Finding, Thresholds};
+use skua_cluster::survey::{BrokerSnapshot, ClusterSnapshot};
 use skua_protocol::body::LostBroker;
 
 use super::history::{CounterRate, TimeSeries, add};
-use crate::findings::catalogue::SubjectKind;
-use crate::findings::{self, Finding, Thresholds};
-use crate::survey::{BrokerSnapshot, ClusterSnapshot};
 
 #[derive(Default)]
 pub(crate) struct ClusterHealth {

@@ -2,13 +2,13 @@
 //! browser never gets ten thousand rows.
 
 use serde_json::{Value, json};
+use skua_cluster::access;
+use skua_cluster::client::ClusterClient;
+use skua_cluster::findings::catalogue::{ACCESS_DIFFERS, SubjectKind};
+use skua_cluster::findings::{Finding, Severity, Thresholds, first_of_each_code};
 
 use super::metrics::{ClusterMetrics, GroupMetrics, TopicMetrics};
 use super::{LatestMeasurements, QueryParams};
-use crate::access;
-use crate::client::ClusterClient;
-use crate::findings::catalogue::{ACCESS_DIFFERS, SubjectKind};
-use crate::findings::{Finding, Severity, Thresholds, first_of_each_code};
 
 /// Rows on a page.
 const PAGE_SIZE: usize = 50;

@@ -5,20 +5,20 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use serde_json::{Value, json};
+use skua_cluster::client::consumer::Consumer;
+use skua_cluster::client::route;
+use skua_cluster::client::{ClusterClient, several};
+use skua_cluster::dead_letters::DeadLetterRange;
+use skua_cluster::failure::AdminError;
+use skua_cluster::message::{DISPLAYED_BODY_LEN_MAX, to_json};
+use skua_cluster::offsets::between;
+use skua_cluster::stored::{self, FULL_TIME_RANGE, FoundMessages, by_id, indexed, read_as};
 use skua_protocol::Millis;
 use skua_protocol::names::{TRACE_TOPIC, dlq_topic};
 use skua_protocol::record::{FLAG_COMPRESSED, Message};
 
 use super::{QueryParams, leading};
-use crate::client::consumer::Consumer;
-use crate::client::route;
-use crate::client::{ClusterClient, several};
 use crate::commands::trace::traces;
-use crate::dead_letters::DeadLetterRange;
-use crate::failure::AdminError;
-use crate::message::{DISPLAYED_BODY_LEN_MAX, to_json};
-use crate::offsets::between;
-use crate::stored::{self, FULL_TIME_RANGE, FoundMessages, by_id, indexed, read_as};
 use crate::text;
 
 /// Maximum number of messages on a page.

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use serde::Serialize;
+use skua_cluster::findings::catalogue::{FindingKind, SubjectKind};
+use skua_cluster::findings::{Finding, Severity};
+use skua_cluster::survey::{ClusterSnapshot, DeadLetters, QueryKind};
 use skua_protocol::body::{Connection, StuckQueue, SubscriptionGroupConfig, TopicProgress};
 
 use super::history::{CounterRate, HOUR_MS, TimeSeries, add};
-use crate::findings::catalogue::{FindingKind, SubjectKind};
-use crate::findings::{Finding, Severity};
-use crate::survey::{ClusterSnapshot, DeadLetters, QueryKind};
 
 /// The growth of a lag is an average over this time.
 const LAG_GROWTH_WINDOW_MS: i64 = 300_000;
@@ -67,7 +67,7 @@ pub(crate) struct GroupMetrics {
     #[serde(skip)]
     pub recent: Option<skua_protocol::body::LastMinuteCounts>,
     #[serde(skip)]
-    pub unread: Vec<crate::survey::UnconsumedTopic>,
+    pub unread: Vec<skua_cluster::survey::UnconsumedTopic>,
     /// Each stuck queue with the name of its broker.
     #[serde(skip)]
     pub stuck: Vec<(String, StuckQueue)>,

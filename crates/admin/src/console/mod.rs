@@ -24,13 +24,12 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use skua_cluster::client::{ClusterClient, route};
+use skua_cluster::failure::AdminError;
 use skua_protocol::body::ClusterInfo;
 use skua_remoting::ClientOptions;
 
-use crate::client::{ClusterClient, route};
-use crate::failure::AdminError;
 use crate::mqadmin;
-
 use watch::LatestMeasurements;
 pub use watch::{ClusterMonitors, HealthReport};
 

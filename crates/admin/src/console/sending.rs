@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
+use skua_cluster::client::ClusterClient;
+use skua_cluster::client::consumer::Consumer;
+use skua_cluster::client::producer::{NewMessage, Producer, SendReceipt};
+use skua_cluster::dead_letters;
+use skua_cluster::failure::AdminError;
+use skua_cluster::stored::{self, MessageResender, PRODUCER_GROUP};
 use skua_protocol::names::dlq_topic;
-
-use crate::client::ClusterClient;
-use crate::client::consumer::Consumer;
-use crate::client::producer::{NewMessage, Producer, SendReceipt};
-use crate::dead_letters;
-use crate::failure::AdminError;
-use crate::stored::{self, MessageResender, PRODUCER_GROUP};
 
 /// Maximum number of dead letters of one request.
 const DEAD_LETTERS_MAX: i64 = 64;

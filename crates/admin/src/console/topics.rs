@@ -2,17 +2,19 @@
 
 use serde::Deserialize;
 use serde_json::{Value, json};
+use skua_cluster::client::ClusterClient;
+use skua_cluster::deletion::Deletion;
+use skua_cluster::failure::AdminError;
+use skua_cluster::survey::kind_of;
+use skua_cluster::topics::{
+    self, TopicAtBroker, TopicChange, TopicCreation, max_rate, messages_in,
+};
 use skua_protocol::body::TopicConfig;
 use skua_protocol::names::{MESSAGE_TYPE, SEND_LIMIT_ATTRIBUTE};
 
 use super::lists::{group_row, topic_row};
 use super::metrics::TopicMetrics;
 use super::{DeleteRequest, LatestMeasurements, changed_meanwhile};
-use crate::client::ClusterClient;
-use crate::deletion::Deletion;
-use crate::failure::AdminError;
-use crate::survey::kind_of;
-use crate::topics::{self, TopicAtBroker, TopicChange, TopicCreation, max_rate, messages_in};
 
 const QUEUES_MAX: i32 = 4096;
 /// Maximum number of groups on the page of a topic, those with the most lag.

@@ -8,17 +8,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
+use skua_cluster::client::{self, ClusterClient};
+use skua_cluster::failure::AdminError;
+use skua_cluster::findings::catalogue::SubjectKind;
+use skua_cluster::findings::{Finding, Severity};
+use skua_cluster::survey::{SnapshotCollector, SnapshotScope, http_addr};
 use skua_protocol::sync::lock;
 use skua_remoting::ClientOptions;
 
 use super::health::ClusterHealth;
 use super::metrics::ClusterMetrics;
 use super::{Account, Console, RPC_TIMEOUT, accepted};
-use crate::client::{self, ClusterClient};
-use crate::failure::AdminError;
-use crate::findings::catalogue::SubjectKind;
-use crate::findings::{Finding, Severity};
-use crate::survey::{SnapshotCollector, SnapshotScope, http_addr};
 
 /// Time between two measurements while somebody looks, and while nobody does.
 const ACTIVE_POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -296,7 +296,7 @@ impl MonitorLoop {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::survey::{ClusterSnapshot, NameServer};
+    use skua_cluster::survey::{ClusterSnapshot, NameServer};
 
     #[test]
     fn metrics_have_no_name_that_only_an_account_may_see() {

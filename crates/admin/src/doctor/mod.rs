@@ -8,11 +8,10 @@ use std::time::Duration;
 
 use clap::Parser;
 use serde::Serialize;
-
-use crate::client::{ClusterClient, NameServerArgs};
-use crate::findings::{self, Finding, Severity, Thresholds};
-use crate::survey::{ClusterSnapshot, ConfigFile, SnapshotCollector, SnapshotScope};
-use crate::table::counted;
+use skua_cluster::client::{ClusterClient, NameServerArgs};
+use skua_cluster::findings::{self, Finding, Severity, Thresholds};
+use skua_cluster::survey::{ClusterSnapshot, ConfigFile, SnapshotCollector, SnapshotScope};
+use skua_cluster::table::counted;
 
 /// Examine a cluster from outside: print problems and how to solve them.
 ///

@@ -3,11 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use skua_cluster::client::{self, ClusterClient, split_addresses};
+use skua_cluster::failure::AdminError;
+use skua_cluster::survey::{BrokerSnapshot, SnapshotCollector, SnapshotScope, http_addr, http_get};
 use skua_config::{REDACTED_TEXT, is_secret, properties};
-
-use crate::client::{self, ClusterClient, split_addresses};
-use crate::failure::AdminError;
-use crate::survey::{BrokerSnapshot, SnapshotCollector, SnapshotScope, http_addr, http_get};
 
 /// The name of a file, with its content or the reason why it is missing.
 pub type SupportFile = (String, Result<String, AdminError>);

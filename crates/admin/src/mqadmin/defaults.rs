@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::failure::AdminError;
+use skua_cluster::failure::AdminError;
 
 const SYSTEM_CONFIG_PATH: &str = "/etc/skua/mqadmin.conf";
 const KNOWN_KEYS_TEXT: &str = "namesrvAddr, timeoutSeconds or json";

@@ -13,14 +13,14 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use defaults::MqadminDefaults;
+use skua_cluster::client::{CALL_TIMEOUT, ClusterClient, LOCAL_NAMESRV_ADDR, split_addresses};
+use skua_cluster::failure::AdminError;
 
-use crate::client::{CALL_TIMEOUT, ClusterClient, LOCAL_NAMESRV_ADDR, split_addresses};
 use crate::command::{CommandContext, SubCommand};
 use crate::commands::COMMANDS;
-use crate::failure::AdminError;
 use crate::options::{CommandSyntax, ParsedOptions};
 use crate::terminal::EscapingWriter;
+use defaults::MqadminDefaults;
 
 /// The environment and the output of a call of mqadmin. Tests pass their own values.
 pub struct ProcessEnvironment<'a> {
@@ -102,7 +102,7 @@ pub fn run(args: &[String], surroundings: ProcessEnvironment<'_>) -> u8 {
         if given.has("dry-run") {
             cluster.rehearse();
         }
-        let context = CommandContext::new(given, settings.json, cluster, out, err);
+        let context = CommandContext::new(given, settings.json, cluster.into(), out, err);
         let done = (command.run)(&context).await.and_then(|()| context.finish());
         let rehearsed = context.cluster.rehearsal().is_some_and(|rehearsal| !rehearsal.is_empty());
         context.print_rehearsal()?;
@@ -144,7 +144,7 @@ pub(crate) fn answer(
     let name = command.name;
     let (mut out, mut err) = (Vec::new(), Vec::new());
     crate::block_on(async {
-        let context = CommandContext::new(given, true, cluster, &mut out, &mut err);
+        let context = CommandContext::new(given, true, cluster.into(), &mut out, &mut err);
         (command.run)(&context).await.and_then(|()| context.finish())
     })
     .map_err(|failure| match String::from_utf8_lossy(&err).lines().next() {

@@ -9,19 +9,19 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::json;
+use skua_cluster::failure::AdminError;
+use skua_cluster::manifest::execute::PlanExecutor;
+use skua_cluster::manifest::plan::{ApplyPlan, PlanAction};
+use skua_cluster::manifest::spec::UserSpec;
+use skua_cluster::manifest::state::ClusterState;
+use skua_cluster::manifest::{
+    self, BrokerNotes, FILE_LEN_MAX, Manifest, ManifestEntries, Placement, ResourceKind,
+};
+use skua_cluster::table::{counted, joined, one_line};
 use skua_protocol::body::{BrokerData, LostBroker};
 
 use super::lookup::unknown;
 use super::{CliContext, ConfirmArgs, ConfirmationKind};
-use crate::failure::AdminError;
-use crate::manifest::execute::PlanExecutor;
-use crate::manifest::plan::{ApplyPlan, PlanAction};
-use crate::manifest::spec::UserSpec;
-use crate::manifest::state::ClusterState;
-use crate::manifest::{
-    self, BrokerNotes, FILE_LEN_MAX, Manifest, ManifestEntries, Placement, ResourceKind,
-};
-use crate::table::{counted, joined, one_line};
 
 /// How often the brokers are compared with the file after the changes, and the pause between two
 /// tries. A slave may get a change from its master a moment later.

@@ -4,12 +4,11 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use clap::Args;
+use skua_cluster::client::consumer::StartPosition;
+use skua_cluster::client::route::RoutedQueue;
+use skua_cluster::failure::AdminError;
+use skua_cluster::{table, time};
 use skua_protocol::Millis;
-
-use crate::client::consumer::StartPosition;
-use crate::client::route::RoutedQueue;
-use crate::failure::AdminError;
-use crate::{table, time};
 
 #[derive(Debug, Args)]
 pub(crate) struct TopicName {
@@ -74,7 +73,7 @@ impl QueuePosition {
         topic: &str,
         mut queues: Vec<RoutedQueue>,
     ) -> Result<Vec<RoutedQueue>, AdminError> {
-        let known = crate::stored::queue_ranges(&queues);
+        let known = skua_cluster::stored::queue_ranges(&queues);
         queues.retain(|queue| self.has(&queue.broker_name, queue.id));
         if queues.is_empty() {
             return Err(AdminError::other(format!(

@@ -1,12 +1,12 @@
 //! `skua changes`.
 
 use serde_json::{Value, json};
+use skua_cluster::failure::AdminError;
+use skua_cluster::table::{one_line, table};
+use skua_cluster::{changes, client, time};
 use skua_protocol::Millis;
 
-use super::table::{one_line, table};
 use super::{CliContext, is_found, moment};
-use crate::failure::AdminError;
-use crate::{changes, client, time};
 
 #[derive(Debug, clap::Args)]
 pub struct AuditLogArgs {

@@ -4,13 +4,13 @@ use std::process::ExitCode;
 
 use serde::Serialize;
 use serde_json::json;
+use skua_cluster::failure::AdminError;
+use skua_cluster::findings::{self, Severity, Thresholds};
+use skua_cluster::survey::{BrokerSnapshot, ClusterSnapshot, SnapshotCollector, SnapshotScope};
+use skua_cluster::table::{bytes, counted, joined, span, table};
 
 use super::lookup::unknown;
 use super::{CliContext, CommonArgs, ConfirmArgs, ConfirmationKind, LeafCommand};
-use crate::failure::AdminError;
-use crate::findings::{self, Severity, Thresholds};
-use crate::survey::{BrokerSnapshot, ClusterSnapshot, SnapshotCollector, SnapshotScope};
-use crate::table::{bytes, counted, joined, span, table};
 
 #[derive(Debug, clap::Args)]
 pub struct ClusterStatusArgs {

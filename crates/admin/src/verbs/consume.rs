@@ -4,16 +4,16 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use skua_cluster::client::consumer::{Consumer, PullResult, PullStatus, StartPosition};
+use skua_cluster::client::route::{self, RoutedQueue};
+use skua_cluster::failure::AdminError;
+use skua_cluster::message::{plain_body, printed};
+use skua_cluster::table::counted;
 use skua_protocol::Millis;
 use skua_protocol::record::Message;
 
 use super::CliContext;
 use super::arguments::{TopicName, moment, position};
-use super::table::counted;
-use crate::client::consumer::{Consumer, PullResult, PullStatus, StartPosition};
-use crate::client::route::{self, RoutedQueue};
-use crate::failure::AdminError;
-use crate::message::{plain_body, printed};
 
 /// The longest time that a broker waits for a new message before it answers. Java's push consumers
 /// use the same time.

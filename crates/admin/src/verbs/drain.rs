@@ -4,17 +4,17 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
+use skua_cluster::client::RouteRefreshArgs;
+use skua_cluster::drain::{
+    BlockerKind, BrokerDrain, DrainBlocker, DrainOptions, DrainStatus, IgnoredBacklog,
+};
+use skua_cluster::failure::AdminError;
+use skua_cluster::table::{counted, one_line, span};
+use skua_cluster::time;
 use skua_protocol::Millis;
 
 use super::arguments::duration;
 use super::{CliContext, ConfirmArgs, ConfirmationKind, LeafCommand};
-use crate::client::RouteRefreshArgs;
-use crate::drain::{
-    BlockerKind, BrokerDrain, DrainBlocker, DrainOptions, DrainStatus, IgnoredBacklog,
-};
-use crate::failure::AdminError;
-use crate::table::{counted, one_line, span};
-use crate::time;
 
 /// Maximum number of waits of one kind in one report, as text and as JSON.
 const REPORT_LINES_MAX: usize = 5;

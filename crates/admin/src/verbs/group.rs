@@ -9,22 +9,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::Subcommand;
 use serde::Serialize;
 use serde_json::{Value, json};
+use skua_cluster::failure::AdminError;
+use skua_cluster::findings::catalogue::SubjectKind;
+use skua_cluster::findings::{self, Thresholds};
+use skua_cluster::offsets::lag;
+use skua_cluster::survey::{
+    ClusterSnapshot, DeadLetters, GroupSnapshot, NameFilter, SnapshotCollector, SnapshotScope,
+};
+use skua_cluster::table::{age, facts, joined, number, rate, span, table};
+use skua_cluster::time;
 use skua_protocol::Millis;
 use skua_protocol::body::{LastMinuteCounts, MessageQueue};
 use skua_protocol::names::is_of_group;
 
 use super::CliContext;
 use super::lookup::unknown;
-use crate::failure::AdminError;
-use crate::findings::catalogue::SubjectKind;
-use crate::findings::{self, Thresholds};
-use crate::offsets::lag;
-use crate::survey::{
-    ClusterSnapshot, DeadLetters, GroupSnapshot, NameFilter, SnapshotCollector, SnapshotScope,
-};
-use crate::table::{age, facts, joined, number, rate, span, table};
 use crate::text::version_name;
-use crate::time;
 
 #[derive(Debug, Subcommand)]
 pub enum GroupCommand {
@@ -268,7 +268,7 @@ mod tests {
     use skua_protocol::body::{GroupSummary, SubscriptionSet, TopicFilter};
 
     use super::*;
-    use crate::survey::BrokerEntry;
+    use skua_cluster::survey::BrokerEntry;
 
     fn text(summary: GroupSummary, at: Option<Millis>) -> String {
         let group = GroupSnapshot {

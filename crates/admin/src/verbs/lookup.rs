@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use skua_cluster::client::route::RoutedQueue;
+use skua_cluster::client::{self, route};
+use skua_cluster::failure::AdminError;
+use skua_cluster::table::joined;
 use skua_protocol::ResponseCode;
 use skua_protocol::body::{BrokerData, RouteData, SubscriptionGroupConfig};
 use skua_protocol::names::{SystemTopics, check_topic, is_of_group, is_system_group};
 
 use super::CliContext;
 use super::arguments::ClusterName;
-use super::table::joined;
-use crate::client::route::RoutedQueue;
-use crate::client::{self, route};
-use crate::failure::AdminError;
 
 #[derive(Clone, Copy, Debug)]
 pub enum ResourceKind {

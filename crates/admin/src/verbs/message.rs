@@ -7,6 +7,13 @@ use std::ops::Range;
 
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::{Value, json};
+use skua_cluster::client::consumer::Consumer;
+use skua_cluster::client::route::RoutedQueue;
+use skua_cluster::failure::AdminError;
+use skua_cluster::message::{plain_body, printed, properties};
+use skua_cluster::stored::{self, FoundMessages};
+use skua_cluster::table::{counted, facts, joined, one_line, table};
+use skua_cluster::time;
 use skua_protocol::Millis;
 use skua_protocol::names::dlq_topic;
 use skua_protocol::properties::KEYS;
@@ -14,14 +21,8 @@ use skua_protocol::record::Message;
 
 use super::arguments::QueuePosition;
 use super::consume::{ReadArgs, read, until_ended};
-use super::table::{counted, facts, joined, one_line, table};
 use super::{CliContext, moment, produce};
-use crate::client::consumer::Consumer;
-use crate::client::route::RoutedQueue;
-use crate::failure::AdminError;
-use crate::message::{plain_body, printed, properties};
-use crate::stored::{self, FoundMessages};
-use crate::{text, time};
+use crate::text;
 
 /// Characters of a body in a table.
 const BODY_PREVIEW_CHARS: usize = 48;

@@ -27,16 +27,17 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
+use skua_cluster::client::{ClusterClient, NameServerArgs, split_addresses};
+use skua_cluster::failure::AdminError;
+use skua_cluster::survey::{
+    ClusterSnapshot, QueryKind, SnapshotCollector, SnapshotScope, is_found,
+};
+use skua_cluster::table::one_line;
 
-use crate::client::{ClusterClient, NameServerArgs, split_addresses};
-use crate::failure::AdminError;
 use crate::mqadmin::defaults::seconds_or_why;
-use crate::survey::{ClusterSnapshot, QueryKind, SnapshotCollector, SnapshotScope, is_found};
-pub use crate::table;
 use arguments::moment;
 pub use arguments::read_password;
 pub use lookup::{ResourceKind, names};
-use table::one_line;
 
 #[derive(Debug, Subcommand)]
 pub enum AdminCommand {

@@ -6,15 +6,15 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 use serde_json::json;
+use skua_cluster::client::producer::{NewMessage, Producer, SendReceipt};
+use skua_cluster::failure::AdminError;
+use skua_cluster::table::{counted, span};
 use skua_protocol::ResponseCode;
 use skua_protocol::properties::{SHARDING_KEY, TIMER_DELAY_SEC};
 
 use super::CliContext;
 use super::arguments::{TopicName, duration};
 use super::lookup::check_spelling;
-use super::table::{counted, span};
-use crate::client::producer::{NewMessage, Producer, SendReceipt};
-use crate::failure::AdminError;
 
 /// Longest message in bytes. The broker's own limit is lower by default.
 const LINE_LEN_MAX: usize = 16 * 1024 * 1024;

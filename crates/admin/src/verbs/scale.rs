@@ -4,12 +4,12 @@ use std::cell::RefCell;
 use std::process::ExitCode;
 
 use serde_json::json;
+use skua_cluster::drain::scale::{ClusterLayout, ClusterScaler, ScaleProgress};
+use skua_cluster::failure::AdminError;
+use skua_cluster::table::one_line;
 
 use super::drain::{DrainLimitArgs, ProgressReporter};
 use super::{CliContext, ConfirmArgs, ConfirmationKind, LeafCommand};
-use crate::drain::scale::{ClusterLayout, ClusterScaler, ScaleProgress};
-use crate::failure::AdminError;
-use crate::table::one_line;
 
 #[derive(Debug, clap::Args)]
 pub struct ScaleArgs {

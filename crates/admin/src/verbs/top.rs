@@ -6,15 +6,15 @@ use std::time::{Duration, Instant};
 
 use rustix::termios::{self, OptionalActions, Termios};
 use serde::Serialize;
+use skua_cluster::failure::AdminError;
+use skua_cluster::findings::{self, Finding, Severity, Thresholds};
+use skua_cluster::survey::{NameFilter, SnapshotCollector, SnapshotScope};
+use skua_cluster::table::{joined, number, one_line, rate, span, table};
+use skua_cluster::time;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::{CliContext, cluster, group, topic};
-use crate::failure::AdminError;
-use crate::findings::{self, Finding, Severity, Thresholds};
 use crate::mqadmin::defaults::seconds_or_why;
-use crate::survey::{NameFilter, SnapshotCollector, SnapshotScope};
-use crate::table::{joined, number, one_line, rate, span, table};
-use crate::time;
 
 /// Maximum number of findings above the tables.
 const FINDINGS_MAX: usize = 5;

@@ -5,20 +5,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use serde_json::json;
+use skua_cluster::deletion::Deletion;
+use skua_cluster::failure::AdminError;
+use skua_cluster::findings::catalogue::SubjectKind;
+use skua_cluster::findings::{self, Thresholds};
+use skua_cluster::survey::{NameFilter, SnapshotCollector, SnapshotScope, TopicSnapshot};
+use skua_cluster::table::{age, bytes, counted, facts, joined, number, rate, table};
+use skua_cluster::topics::{
+    self, DEFAULT_QUEUE_COUNT, TopicChange, TopicCreation, TopicPermission, access, message_type,
+};
 use skua_protocol::body::TopicConfig;
 use skua_protocol::names::{MESSAGE_TYPE, SEND_LIMIT_ATTRIBUTE};
 
 use super::arguments::ClusterName;
 use super::{CliContext, ConfirmArgs, ConfirmationKind, group};
-use crate::deletion::Deletion;
-use crate::failure::AdminError;
-use crate::findings::catalogue::SubjectKind;
-use crate::findings::{self, Thresholds};
-use crate::survey::{NameFilter, SnapshotCollector, SnapshotScope, TopicSnapshot};
-use crate::table::{age, bytes, counted, facts, joined, number, rate, table};
-use crate::topics::{
-    self, DEFAULT_QUEUE_COUNT, TopicChange, TopicCreation, TopicPermission, access, message_type,
-};
 
 #[derive(Debug, Subcommand)]
 pub enum TopicCommand {

@@ -2,14 +2,16 @@
 
 use clap::{Subcommand, ValueEnum};
 use serde_json::{Value, json};
+use skua_cluster::access::{
+    AclChange, AclRule, ClusterAcl, is_enabled, is_super, subject, user_info,
+};
+use skua_cluster::failure::AdminError;
+use skua_cluster::table::{counted, facts, joined, table};
 use skua_protocol::body::{PolicyEntryInfo, UserInfo};
 
 use super::arguments::{ClusterName, read_password};
 use super::lookup::unknown;
 use super::{CliContext, ConfirmArgs, ConfirmationKind};
-use crate::access::{AclChange, AclRule, ClusterAcl, is_enabled, is_super, subject, user_info};
-use crate::failure::AdminError;
-use crate::table::{counted, facts, joined, table};
 
 #[derive(Debug, clap::Args)]
 pub struct UserArgs {

@@ -1,13 +1,13 @@
 //! Compares mqadmin's output with that of Java's tool.
 
-use crate::fake;
-
 use std::path::Path;
 use std::time::Duration;
 
-use crate::fake::{Fake, fixture, part, run, stdout};
-use skua_admin::client::ClusterClient;
+use skua_cluster::client::ClusterClient;
 use skua_protocol::RequestCode;
+
+use crate::fake;
+use crate::fake::{Fake, fixture, part, run, stdout};
 
 /// The command line of a fixture without the name of the program.
 fn args(name: &str, addr: &str) -> Vec<String> {

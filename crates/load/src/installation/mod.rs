@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use serde_json::json;
-use skua_admin::client::{ClusterClient, route, split_addresses};
-use skua_admin::failure::AdminError;
+use skua_cluster::client::{ClusterClient, route, split_addresses};
+use skua_cluster::failure::AdminError;
 
 use crate::{BenchError, print_json};
 pub use shape::WorkloadShape;

@@ -3,10 +3,10 @@
 use std::pin::Pin;
 use std::time::Duration;
 
-use skua_admin::client::{CALL_TIMEOUT, ClientRuntime, ClusterClient};
-use skua_admin::drain::DrainOptions;
-use skua_admin::drain::scale::{ClusterLayout, ClusterScaler};
-use skua_admin::failure::AdminError;
+use skua_cluster::client::{CALL_TIMEOUT, ClientRuntime, ClusterClient};
+use skua_cluster::drain::DrainOptions;
+use skua_cluster::drain::scale::{ClusterLayout, ClusterScaler};
+use skua_cluster::failure::AdminError;
 use skua_protocol::{Command, Millis};
 
 use super::{Scenario, Server, WAIT_TIMEOUT_MS};

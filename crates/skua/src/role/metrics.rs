@@ -344,7 +344,7 @@ impl BrokerMetricsSource {
         // Several numbers can have the same name of a version.
         let mut counts = BTreeMap::<_, usize>::new();
         for (kind, count) in &metrics.connections {
-            let version = skua_admin::text::version_name(kind.version).to_lowercase();
+            let version = skua_cluster::model::version_name(kind.version).to_lowercase();
             *counts.entry((&kind.consumes, kind.language.to_lowercase(), version)).or_default() +=
                 count;
         }

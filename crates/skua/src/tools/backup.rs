@@ -10,12 +10,12 @@ use std::time::Duration;
 use anyhow::Context;
 use bytes::Bytes;
 use serde_json::json;
-use skua_admin::client::{ClusterClient, split_addresses};
-use skua_admin::failure::AdminError;
-use skua_admin::table::{bytes, table};
-use skua_admin::time::with_millis;
-use skua_admin::topic_copy::{TopicCopy, TopicSource};
 use skua_broker::{Broker, topic_changes};
+use skua_cluster::client::{ClusterClient, split_addresses};
+use skua_cluster::failure::AdminError;
+use skua_cluster::table::{bytes, table};
+use skua_cluster::time::with_millis;
+use skua_cluster::topic_copy::{TopicCopy, TopicSource};
 use skua_config::{BrokerRole, Settings};
 use skua_node::{
     DrillReport, Runtime, ScratchBroker, missing_in_backup, open_backup, restore_target,
@@ -183,7 +183,7 @@ struct PlanArgs {
 }
 
 fn parse_time(text: &str) -> Result<Millis, String> {
-    let time = skua_admin::time::parse(text, clock::now());
+    let time = skua_cluster::time::parse(text, clock::now());
     time.ok_or_else(|| "write YYYY-MM-DD HH:MM:SS, or milliseconds since 1970".to_owned())
 }
 

@@ -10,8 +10,8 @@ use std::process::Command;
 use anyhow::{Context as _, anyhow};
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use skua_admin::client::{CALL_TIMEOUT, NameServerArgs};
 use skua_admin::doctor::support::{self, file_name, without_secrets};
+use skua_cluster::client::{CALL_TIMEOUT, NameServerArgs};
 use skua_config::{Properties, REDACTED_TEXT, is_secret};
 
 use crate::context;

@@ -83,7 +83,7 @@ fn of_cluster(kind: ResourceKind) -> Option<Vec<String>> {
     let mut words = typed(usize::MAX);
     let addrs = take_option(&mut words, &["-n", "--namesrv", "--namesrvAddr"]);
     context::activate(take_option(&mut words, &["--context"]), addrs.clone()).ok()?;
-    skua_admin::client::connect_with(crate::security::tool_options().ok()?);
+    skua_cluster::client::connect_with(crate::security::tool_options().ok()?);
     let addrs = addrs.or(context::name_servers());
-    Some(verbs::names(addrs.as_deref().unwrap_or(skua_admin::client::LOCAL_NAMESRV_ADDR), kind))
+    Some(verbs::names(addrs.as_deref().unwrap_or(skua_cluster::client::LOCAL_NAMESRV_ADDR), kind))
 }

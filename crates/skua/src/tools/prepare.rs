@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow, bail, ensure};
 use serde::de::DeserializeOwned;
 use skua_acl::{AclTable, Credentials};
-use skua_admin::client::{self, ClusterClient, ServerResponse};
-use skua_admin::failure::{ACCOUNT_ADVICE, AdminError};
-use skua_admin::migrate::state::{KEEP_OFFSETS_ADVICE, POP_KV_ENABLE_KEY, ServerProperties};
-use skua_admin::table::counted;
+use skua_cluster::client::{self, ClusterClient, RawClient, ServerResponse};
+use skua_cluster::failure::{ACCOUNT_ADVICE, AdminError};
+use skua_cluster::migrate::state::{KEEP_OFFSETS_ADVICE, POP_KV_ENABLE_KEY, ServerProperties};
+use skua_cluster::table::counted;
 use skua_config::Settings;
 use skua_node::{host_and_port, with_causes};
 use skua_protocol::body::{
@@ -52,7 +52,7 @@ pub(crate) struct MigratePrepareArgs {
 
 /// The running broker.
 struct SourceBroker {
-    cluster: ClusterClient,
+    cluster: RawClient,
     addr: String,
     config: BTreeMap<String, String>,
 }
@@ -108,7 +108,7 @@ impl SourceBroker {
         if options.hook.is_none() {
             options.hook = security::signing(account_in_file(settings)?);
         }
-        let cluster = ClusterClient::with(options, Vec::new(), RESPONSE_TIMEOUT);
+        let cluster = RawClient::from(ClusterClient::with(options, Vec::new(), RESPONSE_TIMEOUT));
         let config = cluster.broker_config(&addr).await.map_err(|failure| match failure {
             AdminError::Call { cause, .. } => anyhow!(
                 "{cause}. The RocketMQ broker of {} must run on this machine",

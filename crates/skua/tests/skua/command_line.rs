@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::common::{Server, ports, skua};
 use serde_json::{Value, json};
-use skua_admin::client::ClusterClient;
+use skua_cluster::client::RawClient;
 use skua_protocol::message_id::parse_offset_id;
 use skua_protocol::request::{ConsumerSendMsgBack, HeartBeat, UpdateConsumerOffset};
 
@@ -188,7 +188,7 @@ fn a_message_is_tracked_in_the_queue_of_its_own_broker() {
     desk.start("b", "");
     desk.says("topic create t -q 1", "");
     desk.wait("topic describe t", "b 1 1 normal");
-    let cluster = ClusterClient::new(vec![format!("127.0.0.1:{}", desk.port)], PATIENCE);
+    let cluster = RawClient::new(vec![format!("127.0.0.1:{}", desk.port)], PATIENCE);
     let beat = json!({"clientID": "c", "consumerDataSet": [{"groupName": "g",
         "consumeType": "CONSUME_PASSIVELY", "messageModel": "CLUSTERING",
         "subscriptionDataSet": [{"topic": "t", "subString": "*"}]}]});
@@ -209,7 +209,7 @@ fn a_message_is_tracked_in_the_queue_of_its_own_broker() {
         desk.wait("mqadmin queryMsgByOffset -t t -b b -i 0 -o 0", "trackType=CONSUMED");
         desk.wait("mqadmin topicRoute -t %RETRY%g", r#""a""#);
         desk.says("mqadmin queryMsgByOffset -t t -b a -i 0 -o 0", "trackType=NOT_CONSUME_YET");
-        Ok::<_, skua_admin::failure::AdminError>(())
+        Ok::<_, skua_cluster::failure::AdminError>(())
     };
     skua_admin::block_on(tracked).expect("accepted");
 }
@@ -249,7 +249,7 @@ fn messages_are_found_followed_and_sent_again() {
     let (offset, group) = (offset.0 as i64, "g".into());
     let back = ConsumerSendMsgBack { offset, group, delay_level: -1, ..Default::default() };
     let sent =
-        async { ClusterClient::new(Vec::new(), PATIENCE).broker(&broker.to_string(), &back).await };
+        async { RawClient::new(Vec::new(), PATIENCE).broker(&broker.to_string(), &back).await };
     skua_admin::block_on(sent).expect("accepted");
     desk.wait("group describe g", "Dead letters 1");
     desk.says("message resend --dead-letters g -y", "Sent 1 message to group g");

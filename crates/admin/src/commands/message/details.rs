@@ -6,19 +6,20 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 use serde::Serialize;
+use skua_cluster::client::consumer::Consumer;
+use skua_cluster::client::route;
+use skua_cluster::failure::AdminError;
+use skua_cluster::message::{MessageFields, plain_body};
+use skua_cluster::time;
 use skua_protocol::body::{ConsumeType, MessageModel, RouteData};
+use skua_protocol::names::retry_topic;
 use skua_protocol::record::Message;
 use skua_protocol::{Millis, ResponseCode};
 
-use crate::client::consumer::Consumer;
-use crate::client::route;
 use crate::command::CommandContext;
 use crate::commands::consumer::{connections, consume_stats};
 use crate::commands::topic::groups_of;
-use crate::failure::AdminError;
-use crate::message::{MessageFields, plain_body};
-use crate::{text, time};
-use skua_protocol::names::retry_topic;
+use crate::text;
 
 /// The JSON fields of a printed message, in addition to [`MessageFields`].
 pub(super) const MESSAGE_JSON_FIELDS: &str = "offsetID tags keys commitLogOffset systemFlag bodyPath body \

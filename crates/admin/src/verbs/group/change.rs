@@ -2,12 +2,12 @@
 
 use clap::Args;
 use serde_json::json;
+use skua_cluster::deletion::Deletion;
+use skua_cluster::failure::AdminError;
+use skua_cluster::groups::{self, GroupChange};
+use skua_cluster::table::{counted, joined, table};
 use skua_protocol::body::SubscriptionGroupConfig;
 
-use crate::deletion::Deletion;
-use crate::failure::AdminError;
-use crate::groups::{self, GroupChange};
-use crate::table::{counted, joined, table};
 use crate::verbs::arguments::ClusterName;
 use crate::verbs::{CliContext, ConfirmArgs, ConfirmationKind};
 

@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 
 use serde_json::json;
+use skua_cluster::client::consumer::StartPosition;
+use skua_cluster::failure::AdminError;
+use skua_cluster::offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, OffsetReset};
+use skua_cluster::survey::{SnapshotCollector, SnapshotScope};
+use skua_cluster::table::{number, table};
+use skua_cluster::time;
 use skua_protocol::Millis;
 use skua_protocol::body::BrokerData;
 
-use crate::client::consumer::StartPosition;
-use crate::failure::AdminError;
-use crate::offsets::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, OffsetReset};
-use crate::survey::{SnapshotCollector, SnapshotScope};
-use crate::time;
-use crate::verbs::table::{number, table};
 use crate::verbs::{CliContext, ConfirmArgs, ConfirmationKind, arguments, group};
 
 #[derive(Debug, clap::Args)]

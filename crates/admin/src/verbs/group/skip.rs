@@ -1,14 +1,14 @@
 //! `skua group skip`.
 
 use serde_json::json;
+use skua_cluster::client::route::RoutedQueue;
+use skua_cluster::failure::AdminError;
+use skua_cluster::survey::GroupSnapshot;
+use skua_cluster::table::{counted, span, table};
+use skua_cluster::{groups, stored};
 
-use crate::client::route::RoutedQueue;
-use crate::failure::AdminError;
-use crate::survey::GroupSnapshot;
-use crate::table::{counted, span, table};
 use crate::verbs::arguments::QueuePosition;
 use crate::verbs::{CliContext, ConfirmArgs, ConfirmationKind, message};
-use crate::{groups, stored};
 
 #[derive(Debug, clap::Args)]
 pub struct SkipMessageArgs {

@@ -4,18 +4,18 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use serde_json::{Value, json};
+use skua_cluster::client::consumer::Consumer;
+use skua_cluster::client::producer::SendStatus;
+use skua_cluster::client::route::require_masters;
+use skua_cluster::dead_letters::{self, DeadLetterRange};
+use skua_cluster::failure::AdminError;
+use skua_cluster::stored::{self, FoundMessages, MessageResender};
+use skua_cluster::table::{counted, joined, number, one_line};
 use skua_protocol::body::BrokerData;
 use skua_protocol::names::{DLQ_PREFIX, dlq_topic};
 use skua_protocol::record::Message;
 
 use super::{MessageQueryArgs, id, list};
-use crate::client::consumer::Consumer;
-use crate::client::producer::SendStatus;
-use crate::client::route::require_masters;
-use crate::dead_letters::{self, DeadLetterRange};
-use crate::failure::AdminError;
-use crate::stored::{self, FoundMessages, MessageResender};
-use crate::table::{counted, joined, number, one_line};
 use crate::verbs::lookup::addr;
 use crate::verbs::{CliContext, ConfirmArgs, ConfirmationKind};
 

@@ -30,7 +30,7 @@ use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 use skua_acl::Credentials;
 use skua_admin::console::{Account, ClusterMonitors, Console, QueryParams};
-use skua_admin::failure::AdminError;
+use skua_cluster::failure::AdminError;
 use skua_remoting::ClientOptions;
 use tokio::net::TcpListener;
 

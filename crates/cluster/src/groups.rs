@@ -1,0 +1,142 @@
+//! Creates and changes consumer groups, for the command line and the console.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use skua_protocol::ResponseCode;
+use skua_protocol::body::{BrokerData, ConsumeStats, ConsumeTimeSpans, SubscriptionGroupConfig};
+use skua_protocol::request::{QueryConsumeTimeSpan, SkipMessage};
+
+use crate::client::route::{self, RoutedQueue};
+use crate::client::{ClusterClient, several};
+use crate::failure::AdminError;
+use crate::offsets::between;
+
+/// The settings at each broker that has the group.
+pub async fn configs(
+    cluster: &ClusterClient,
+    addrs: &[String],
+    name: &str,
+) -> Result<Vec<(String, SubscriptionGroupConfig)>, AdminError> {
+    let mut found = Vec::new();
+    for addr in addrs {
+        let mut table = cluster.groups(addr).await?.subscription_group_table;
+        found.extend(table.remove(name).map(|config| (addr.clone(), config)));
+    }
+    Ok(found)
+}
+
+/// The harm that new settings can do.
+pub fn warnings(old: &SubscriptionGroupConfig, new: &SubscriptionGroupConfig) -> Vec<&'static str> {
+    let [was_ordered, is_ordered] = [old, new].map(|it| it.consume_message_orderly);
+    let all = [
+        (old.consume_enable && !new.consume_enable, "The consumers will get no more messages."),
+        (was_ordered && !is_ordered, "gRPC consumers will get messages out of order."),
+        (
+            is_ordered && !was_ordered,
+            "gRPC consumers will not get the retries that wait now. Restart them after the change.",
+        ),
+    ];
+    all.into_iter().filter_map(|(is_true, text)| is_true.then_some(text)).collect()
+}
+
+/// The age of the oldest message that waits for a group, in milliseconds.
+pub async fn oldest_waiting(
+    cluster: &ClusterClient,
+    addrs: &[String],
+    group: &str,
+    stats: &ConsumeStats,
+) -> Option<i64> {
+    let waiting = stats.offset_table.iter().filter(|(_, at)| at.consumer_offset < at.broker_offset);
+    let topics: BTreeSet<&str> = waiting.map(|(queue, _)| &*queue.topic).collect();
+    let asked = topics.into_iter().flat_map(|topic| {
+        addrs.iter().map(move |addr| async move {
+            let header = QueryConsumeTimeSpan { topic: topic.into(), group: group.into() };
+            cluster.broker(addr, &header).await.ok()?.json::<ConsumeTimeSpans>().ok()
+        })
+    });
+    let spans = several(asked).await.into_iter().flatten().flat_map(|of| of.consume_time_span_set);
+    // If the group's next message is deleted, brokers count from 1970.
+    let spans = spans.filter(|span| span.min_time_stamp > 0);
+    spans.map(|span| span.delay_time.min(between(span.min_time_stamp, cluster.now().0))).max()
+}
+
+/// The creation or the change of a group at brokers whose masters all answer.
+pub struct GroupChange<'a> {
+    cluster: &'a ClusterClient,
+    /// The name of each broker, the address of its master, and its settings if it has the group.
+    brokers: Vec<(&'a str, &'a str, Option<SubscriptionGroupConfig>)>,
+}
+
+impl<'a> GroupChange<'a> {
+    /// Changes nothing.
+    pub async fn prepare(
+        cluster: &'a ClusterClient,
+        brokers: &'a [BrokerData],
+        name: &str,
+    ) -> Result<Self, AdminError> {
+        let mut found = Vec::new();
+        for (broker, addr) in route::require_masters(brokers)? {
+            let config = cluster.groups(addr).await?.subscription_group_table.remove(name);
+            found.push((broker, addr, config));
+        }
+        Ok(Self { cluster, brokers: found })
+    }
+
+    /// The names of the brokers that have the group, with its settings there.
+    pub fn configs(&self) -> impl Iterator<Item = (&str, &SubscriptionGroupConfig)> {
+        self.brokers.iter().filter_map(|(broker, _, config)| Some((*broker, config.as_ref()?)))
+    }
+
+    /// Creates the group where it is missing, and returns the names of these brokers.
+    pub async fn create(
+        &self,
+        config: &SubscriptionGroupConfig,
+    ) -> Result<Vec<&'a str>, AdminError> {
+        self.write(|old| old.is_none().then(|| config.clone())).await
+    }
+
+    /// Changes the group where it exists. Its attributes stay as they are.
+    pub async fn alter(
+        &self,
+        change: impl Fn(&SubscriptionGroupConfig) -> SubscriptionGroupConfig,
+    ) -> Result<(), AdminError> {
+        self.write(|old| old.map(&change)).await.map(drop)
+    }
+
+    async fn write(
+        &self,
+        new: impl Fn(Option<&SubscriptionGroupConfig>) -> Option<SubscriptionGroupConfig>,
+    ) -> Result<Vec<&'a str>, AdminError> {
+        let mut done = Vec::new();
+        for (broker, addr, old) in &self.brokers {
+            let Some(new) = new(old.as_ref()) else { continue };
+            // A request lists only the attributes that change.
+            let config = SubscriptionGroupConfig { attributes: BTreeMap::new(), ..new };
+            self.cluster.put_group(addr, &config).await.map_err(|it| it.after(&done))?;
+            done.push(*broker);
+        }
+        Ok(done)
+    }
+}
+
+/// Moves a group past one message, and keeps a copy as a dead letter. The broker refuses unless the message is
+/// still the group's next one.
+pub async fn skip(
+    cluster: &ClusterClient,
+    group: &str,
+    (topic, queue, offset): (&str, &RoutedQueue, i64),
+) -> Result<(), AdminError> {
+    let RoutedQueue { broker_name, id: queue_id, addr } = queue;
+    let header =
+        SkipMessage { group: group.into(), topic: topic.into(), queue_id: *queue_id, offset };
+    match cluster.broker(addr, &header).await {
+        Err(java) if java.is_code(ResponseCode::RequestCodeNotSupported) => {
+            Err(AdminError::other(format!(
+                "{broker_name} cannot skip a message. This moves the group without a copy: `skua \
+                 mqadmin resetOffsetByTime -g {group} -t {topic} -b {addr} -q {queue_id} -o {} -s now`",
+                offset.saturating_add(1)
+            )))
+        }
+        answer => answer.map(drop),
+    }
+}

@@ -1,0 +1,11 @@
+//! What all tools know of a broker: its software, its state, and the tables of a master.
+
+mod master;
+mod software;
+mod state;
+
+pub(crate) use master::{BrokerMetadata, BrokerTables, RegisteredBrokers};
+pub(crate) use software::parse_version;
+pub use software::{Software, Version, version_name};
+pub(crate) use state::PERM_READ_WRITE;
+pub use state::{BrokerState, ClockSkew};

@@ -1,0 +1,115 @@
+//! The program that a broker runs. No other place decides that.
+
+use std::collections::BTreeMap;
+
+use skua_protocol::names::SKUA_VERSION;
+
+/// Major, minor and patch version.
+pub type Version = (u32, u32, u32);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Software {
+    Skua,
+    /// The version is `None` if the broker does not name it.
+    RocketMq(Option<Version>),
+}
+
+impl Default for Software {
+    fn default() -> Self {
+        Self::RocketMq(None)
+    }
+}
+
+impl Software {
+    /// Only the broker itself writes its runtime information. Its configuration proves nothing, because an
+    /// operator can give RocketMQ a file with the keys of Skua.
+    pub fn of(runtime: &BTreeMap<String, String>) -> Self {
+        if runtime.contains_key(SKUA_VERSION) {
+            return Self::Skua;
+        }
+        Self::RocketMq(runtime.get("brokerVersionDesc").and_then(|name| parse_version(name)))
+    }
+
+    pub(crate) fn is_skua(self) -> bool {
+        self == Self::Skua
+    }
+
+    /// Such a broker may leave a request of RocketMQ 5 without an answer.
+    pub(crate) fn is_rocketmq_4(self) -> bool {
+        self.is_rocketmq_before((5, 0, 0))
+    }
+
+    pub(crate) fn is_rocketmq_before(self, version: Version) -> bool {
+        matches!(self, Self::RocketMq(Some(own)) if own < version)
+    }
+
+    /// Whether `aclEnable` makes the broker obey `plain_acl.yml`. RocketMQ has ignored the key since 5.3.3.
+    pub(crate) fn is_rocketmq_with_plain_acl(self) -> bool {
+        self.is_rocketmq_before((5, 3, 3))
+    }
+}
+
+/// Reads a name such as `V4_9_8`.
+pub(crate) fn parse_version(name: &str) -> Option<Version> {
+    let mut parts = name.strip_prefix('V')?.split('_').map(|part| part.parse().ok());
+    Some((parts.next()??, parts.next()??, parts.next()??))
+}
+
+/// The name of a protocol version (Java: `MQVersion`). From 4.0.0 on, every minor version has ten
+/// patches, each with a snapshot before it. Older numbers follow no rule and are printed as
+/// numbers.
+pub fn version_name(version: i32) -> String {
+    const V4_0_0_SNAPSHOT: i32 = 212;
+    const VERSIONS_PER_MINOR: i32 = 20;
+    const VERSIONS_PER_MAJOR: i32 = 10 * VERSIONS_PER_MINOR;
+    let Some(ordinal) = version.checked_sub(V4_0_0_SNAPSHOT).filter(|ordinal| *ordinal >= 0) else {
+        return format!("version {version}");
+    };
+    if ordinal >= 2 * VERSIONS_PER_MAJOR {
+        return "HIGHER_VERSION".to_owned();
+    }
+    let (major, minor, patch) = (
+        4 + ordinal / VERSIONS_PER_MAJOR,
+        ordinal % VERSIONS_PER_MAJOR / VERSIONS_PER_MINOR,
+        ordinal % VERSIONS_PER_MINOR / 2,
+    );
+    let snapshot = if ordinal % 2 == 0 { "_SNAPSHOT" } else { "" };
+    format!("V{major}_{minor}_{patch}{snapshot}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn skua_is_known_although_it_also_names_a_version_of_rocketmq() {
+        let of = |pairs: &[(&str, &str)]| {
+            Software::of(
+                &pairs.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect(),
+            )
+        };
+        let named = |version| ("brokerVersionDesc", version);
+        assert_eq!(of(&[named("V5_5_0"), (SKUA_VERSION, "1.0.0")]), Software::Skua);
+        assert!(of(&[named("V4_9_8_SNAPSHOT")]).is_rocketmq_4());
+        assert_eq!(of(&[named("HIGHER_VERSION")]), Software::RocketMq(None));
+        assert!(!Software::RocketMq(None).is_rocketmq_4());
+    }
+
+    #[test]
+    fn versions_have_javas_names() {
+        for (version, name) in [
+            (213, "V4_0_0"),
+            (313, "V4_5_0"),
+            (401, "V4_9_4"),
+            (409, "V4_9_8"),
+            (413, "V5_0_0"),
+            (475, "V5_3_1"),
+            (512, "V5_5_0_SNAPSHOT"),
+            (513, "V5_5_0"),
+            (612, "HIGHER_VERSION"),
+            (121, "version 121"),
+        ] {
+            assert_eq!(version_name(version), name);
+        }
+    }
+}
