@@ -2,26 +2,65 @@
 //! Answers, `/ready` and the metrics all take them from here.
 
 use skua_protocol::body::{
-    ConsumeType, DeadLetters, GroupSummary, MessageModel, MessageQueue, TieredState,
+    BrokerStatus, ConsumeType, DeadLetters, GroupSummary, MessageModel, MessageQueue, TieredState,
 };
 use skua_protocol::record::Record;
 use skua_protocol::{Millis, QueueId, names};
+use skua_store::LogHealth;
 
 use crate::broker::Broker;
+use crate::broker::expiry::ExpiryTracker;
 use crate::broker::messages::MessageReader;
 use crate::client::ConsumerGroup;
 use crate::error::RequestError;
+use crate::held::HoldReason;
+use crate::role::Role;
 use crate::topic_table::Topic;
 use crate::topic_table::attributes::{
     HANDLED_OFFSET_ATTRIBUTE, HANDLED_RESENT_ATTRIBUTE, HANDLED_TIME_ATTRIBUTE, MESSAGE_TYPE,
 };
 
+/// RocketMQ's name for the version that Skua announces.
+const ROCKETMQ_VERSION: &str = "V5_5_0";
 /// Maximum number of stuck queues, and most topics without order, that a group lists.
 const LISTED_QUEUES_MAX: usize = 16;
 /// An ordered consumer has locked its queues after this time, if `queueStuckMillis` gives no time.
 const QUEUE_LOCK_GRACE_MS: i64 = 60_000;
 
 impl Broker {
+    /// All facts but those that need records of the log, the timer or the gRPC port.
+    pub fn status(&self, now: Millis) -> BrokerStatus {
+        let (store, expiry) = (&self.store, ExpiryTracker::from(self));
+        let (dispatched, end) = (store.dispatched().0 as i64, store.appended().0 as i64);
+        let health = Some(store.log_health()).filter(|it| *it != LogHealth::default());
+        let failed = self.counters.failed_sends.recent(self.clock.monotonic(now));
+        BrokerStatus {
+            rocketmq_version: Some(ROCKETMQ_VERSION.to_owned()),
+            is_master: Some(self.role() == Role::Master),
+            started_at: Some(self.clock.started.0),
+            log_start: Some(if end == 0 { -1 } else { store.min_physical_offset().0 as i64 }),
+            log_end: Some(end),
+            dispatch_lag_bytes: Some((end - dispatched).max(0)),
+            skua_version: Some(env!("CARGO_PKG_VERSION").to_owned()),
+            clock: Some(now.0),
+            permission: Some(self.permission()),
+            not_ready: self.why_not_ready(),
+            not_following: self.not_following(),
+            slaves_needed: self.slaves_needed(),
+            held_for_slave: self.held_messages(HoldReason::Slave).unwrap_or(0),
+            held_for_pause: self.held_messages(HoldReason::Pause),
+            failed_sends: failed.into_iter().map(|(reason, ms)| (reason.to_owned(), ms)).collect(),
+            log_damaged: health.map(|it| it.damaged),
+            log_healed_bytes: health.map(|it| it.healed_bytes),
+            retention: Some(expiry.state(now)),
+            tiered: self.tiered_state(),
+            offset_table_percent: Some(self.tables.offsets.percent_taken()).filter(|it| *it >= 50),
+            certificate_end: self.runtime.certificate_end().map(|end| end.0),
+            rules_not_enforced: self.rules_not_enforced(),
+            ..BrokerStatus::default()
+        }
+    }
+
     /// Why the broker cannot do its work now. Empty if it can.
     pub fn why_not_ready(&self) -> Vec<String> {
         let mut reasons = Vec::new();

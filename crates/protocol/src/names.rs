@@ -21,12 +21,6 @@ pub const MESSAGE_TYPE: &str = "message.type";
 pub const NEW_TOPIC_TYPE: &str = "newTopicType";
 /// Only in Skua: the field of the answer to `AuthListAcl` that says whether the broker checks the rules.
 pub const AUTHORIZATION_ENABLED_FIELD: &str = "authorizationEnabled";
-/// A key of a broker's runtime information: [`RetentionState`](crate::body::RetentionState).
-pub const RETENTION_STATE_KEY: &str = "retentionState";
-/// A key of a broker's runtime information: [`AbandonedTransactions`](crate::body::AbandonedTransactions).
-pub const ABANDONED_TRANSACTIONS_KEY: &str = "transactionsGivenUp";
-/// A key of a broker's runtime information: [`TieredState`](crate::body::TieredState).
-pub const TIERED_STATE_KEY: &str = "tieredState";
 /// The configuration key by which an operator acknowledges the losses up to a time.
 pub const LOSSES_ACKNOWLEDGED_KEY: &str = "lossesAcknowledgedUntil";
 /// Only in Skua: the topic attribute with the most messages per second that a broker accepts.
@@ -45,33 +39,9 @@ pub const GRPC_CLIENTS: &str = "grpcClients";
 /// Skua uses `brokerId` because all versions of RocketMQ keep it, and copy it to their slaves.
 pub const DRAIN_GROUP_PREFIX: &str = "CID_RMQ_SYS_DRAIN_";
 
-// Keys of a broker's runtime information that only Skua has.
-pub const SKUA_VERSION: &str = "skuaVersion";
-/// The bits of `brokerPermission` that a drain leaves. Skua 0.3.0 lacks this key.
-pub const PERMISSION_KEY: &str = "effectivePermission";
-/// The broker's wall clock.
-pub const CLOCK_MILLIS_KEY: &str = "clockMillis";
-/// Why a slave does not follow its master. The key is missing while it follows.
-pub const NOT_FOLLOWING_KEY: &str = "notFollowingCause";
-/// The number of slaves that a master needs for a send.
-pub const SLAVES_NEEDED_KEY: &str = "slavesNeeded";
-/// The number of messages that wait for a slave. The key is missing without any.
-pub const HELD_FOR_SLAVE_KEY: &str = "messagesHeldForSlave";
-/// The number of messages that wait for the end of a pause. The key is missing outside of a pause.
-pub const HELD_FOR_PAUSE_KEY: &str = "messagesHeldForPause";
-/// Why the broker cannot do its work, as a JSON list. The key is missing while it can.
-pub const NOT_READY_KEY: &str = "notReadyCauses";
 /// The reason in `/ready` of a replica after its start.
 pub const CATCHING_UP_REASON: &str =
     "this server has not caught up with a master or leader since its start";
-/// The milliseconds since a send last failed, by reason, as JSON. It has only the last minute.
-pub const FAILED_SENDS_KEY: &str = "sendsFailedMillisAgo";
-/// The age of a master's oldest record that is not flushed. The key is missing without one.
-pub const UNFLUSHED_MILLIS_KEY: &str = "unflushedMillis";
-/// When the TLS certificate expires. The key is missing without a certificate from a file.
-pub const CERTIFICATE_EXPIRY_KEY: &str = "certificateEndMillis";
-/// The number of users with rules, if the broker does not check rules.
-pub const ACL_NOT_ENFORCED_KEY: &str = "rulesNotEnforced";
 
 pub const RETRY_PREFIX: &str = "%RETRY%";
 pub const DLQ_PREFIX: &str = "%DLQ%";

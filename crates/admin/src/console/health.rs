@@ -69,11 +69,11 @@ impl BrokerNode {
             ..Self::default()
         };
         let Ok(answer) = &broker.answer else { return node.silenced(last, snapshot.time.0) };
-        let rates = [(0, "msgPutTotalTodayNow"), (1, "msgGetTotalTodayNow")].map(|(at, key)| {
+        let rates = [0, 1].map(|at| {
             let last = last.and_then(|last| Some(last.rates?[at]));
             CounterRate::after(
                 last.as_ref(),
-                answer.number(key).unwrap_or(0.0) as i64,
+                answer.message_totals()[at].unwrap_or(0),
                 answer.asked_at.0,
             )
         });

@@ -99,12 +99,13 @@ async fn poll_view(
     for broker in &snapshot.brokers {
         let answer =
             tool.or_gap(broker.answer.as_ref().map_err(|none| AdminError::other(&none.cause)));
-        let mut rate =
-            |key| Some(growth(format!("{key} {}", broker.addr), answer?.number(key)? as i64));
+        let mut rate = |at: usize| {
+            Some(growth(format!("{at} {}", broker.addr), answer?.message_totals()[at]?))
+        };
         view.brokers.push(BrokerRates {
             state: cluster::BrokerRow::of(&snapshot, broker),
-            in_per_second: rate("msgPutTotalTodayNow"),
-            out_per_second: rate("msgGetTotalTodayNow"),
+            in_per_second: rate(0),
+            out_per_second: rate(1),
         });
     }
     for (name, of) in snapshot.topics.iter().filter(|(name, of)| filter.shows(name, of.is_system)) {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use skua_protocol::body::{ConsumeType, ExpiredUnread, RetentionState};
+use skua_protocol::body::{ConsumeType, ExpiredUnread};
 use skua_protocol::names::{self, RETRY_PREFIX, SystemTopics};
 use skua_protocol::record::Record;
 use skua_protocol::sync::lock;
@@ -39,8 +39,6 @@ const PREFETCHED_TOPICS: usize = 64;
 pub struct BrokerMetrics {
     pub topics: usize,
     pub groups: usize,
-    /// `brokerPermission`: 2 for writing, 4 for reading.
-    pub permission: i32,
     pub connections: BTreeMap<ClientKind, usize>,
     pub parked_pulls: usize,
     pub parked_pulls_max: usize,
@@ -48,7 +46,6 @@ pub struct BrokerMetrics {
     pub lags: Vec<ConsumerLag>,
     /// The sends whose answer was not `SEND_OK`, for every reason.
     pub sends_failed: Vec<(&'static str, u64)>,
-    pub retention: RetentionState,
     /// Unread messages that were deleted since the start, once for each group.
     pub expired_unread: u64,
     /// The losses that are not acknowledged, each with its group.
@@ -204,13 +201,11 @@ impl Broker {
         BrokerMetrics {
             topics: self.tables.topics.count(),
             groups: self.tables.groups.count(),
-            permission: self.permission(),
             connections: connections(&self.producers, &self.consumers),
             parked_pulls: self.waiting.pulls.parked(),
             parked_pulls_max: self.waiting.pulls.parked_max(),
             lags,
             sends_failed: SendFailure::ALL.iter().map(failed).collect(),
-            retention: expiry.state(now),
             expired_unread: self.expired_unread.total(),
             losses: self.expired_unread.all(expiry.reported_after(now)),
             transactions_given_up: self.counters.transactions_given_up.load(Ordering::Relaxed),
@@ -463,7 +458,6 @@ mod tests {
         assert!(sent.bytes > 0);
         assert_eq!(sent.sizes.ranges[0], (1024.0, 4));
         assert_eq!(metrics.reserved_ms, Some(5000));
-        assert_eq!(metrics.permission, 6);
     }
 
     #[test]

@@ -25,7 +25,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::de::DeserializeOwned;
 use skua_config::Properties;
 use skua_protocol::ResponseCode;
-use skua_protocol::body::KvTable;
+use skua_protocol::body::{BrokerStatus, KvTable};
 use skua_protocol::record::Message;
 use skua_protocol::request::{GetBrokerConfig, GetBrokerRuntimeInfo, GetKvConfig, Request};
 use skua_protocol::request_code::ServerKind;
@@ -352,8 +352,12 @@ impl ClusterClient {
         Ok(table.table.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect())
     }
 
+    pub async fn status(&self, addr: &str) -> Result<BrokerStatus, AdminError> {
+        Ok(BrokerStatus::from_table(&self.runtime(addr).await?))
+    }
+
     pub async fn runs_skua(&self, addr: &str) -> Result<bool, AdminError> {
-        Ok(Software::of(&self.runtime(addr).await?).is_skua())
+        Ok(Software::of(&self.status(addr).await?).is_skua())
     }
 
     pub async fn broker_config(&self, addr: &str) -> Result<BTreeMap<String, String>, AdminError> {

@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skua_protocol::Millis;
 use skua_protocol::body::{
-    ConsumeQueueEntries, ParentTopicInfo, SummaryPage, TopicConfig, TopicOffset, TopicSummary,
+    BrokerStatus, ConsumeQueueEntries, ParentTopicInfo, SummaryPage, TopicConfig, TopicOffset,
+    TopicSummary,
 };
 use skua_protocol::names::{
     self, CHECK_MAX_TIME_TOPIC, DLQ_PREFIX, HALF_TOPIC, LMQ_PREFIX, SCHEDULE_TOPIC,
@@ -77,7 +78,7 @@ impl Backlog {
 
         let mut waits = Vec::new();
         let runtime = servers.runtime(addr).await?;
-        if runtime.get("dispatchBehindBytes").is_none_or(|bytes| bytes != "0") {
+        if BrokerStatus::from_table(&runtime).dispatch_lag_bytes != Some(0) {
             waits.push(DrainBlocker::new(
                 BlockerKind::Unknown,
                 "the newest records are not in their queues yet",
@@ -98,7 +99,7 @@ impl Backlog {
             return Ok(waits);
         }
         let state = BrokerState::read(servers, addr).await?;
-        if state.boot_time() != broker.state.boot_time() || !state.is_master() {
+        if state.status.started_at != broker.state.status.started_at || !state.is_master() {
             return Err(AdminError::other(format!("the master of {} has changed", broker.name)));
         }
         Ok(waits)

@@ -108,7 +108,7 @@ impl From<AdminError> for StopReason {
 /// The things that a drain knows about one process of the master.
 #[derive(Default)]
 struct MasterState {
-    process: (String, Option<String>),
+    process: (String, Option<i64>),
     backlog: Backlog,
     hand_overs: TopicHandovers,
     /// The versions of the topics and groups for which a plan has left nothing to do.
@@ -411,7 +411,7 @@ impl<'a> BrokerDrain<'a> {
             self.master.is_marker_in_doubt = true;
             broker.writer(self.servers).put_groups(&changed).await?;
             self.master.is_marker_in_doubt = false;
-            broker.state.runtime = self.servers.runtime(&broker.addr).await?;
+            broker.state.status = self.servers.status(&broker.addr).await?;
         }
         Ok(())
     }

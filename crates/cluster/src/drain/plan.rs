@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use skua_protocol::body::{
-    KvTable, MessageRequestModeConfig, MessageRequestModes, PERM_READ, PERM_WRITE,
+    BrokerStatus, KvTable, MessageRequestModeConfig, MessageRequestModes, PERM_READ, PERM_WRITE,
     SubscriptionGroupConfig, TopicConfig,
 };
 use skua_protocol::names::{
@@ -612,8 +612,8 @@ impl<'a> DrainPlan<'a> {
             let mut request = Command::request(&GetBrokerRuntimeInfo {});
             request.fields.push(GRPC_CLIENTS, "true");
             let answer = self.servers.call(addr, request).await?.accepted(ServerRole::Broker)?;
-            let value = answer.json::<KvTable>()?.table.remove(GRPC_CLIENTS);
-            let Some(count @ 1..) = value.and_then(|it| it.parse().ok()) else { continue };
+            let status = BrokerStatus::from_table(&answer.json::<KvTable>()?.table);
+            let Some(count @ 1..) = status.grpc_clients.map(|count| count as i64) else { continue };
             let text = format!(
                 "{addr} has {} at its own port, and such clients know no other broker. Point them \
                  to `skua proxy` first",

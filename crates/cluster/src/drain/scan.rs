@@ -19,8 +19,7 @@ use super::readers;
 use super::wait::{BlockerKind, DrainBlocker};
 use crate::client::ClusterClient;
 use crate::failure::{AdminError, ServerRole};
-use crate::model::BrokerMetadata;
-use crate::survey::wall_clock;
+use crate::model::{BrokerMetadata, BrokerState};
 use crate::table::counted;
 
 /// Maximum number of pulls from one topic in one reading, so that the drain goes on showing its progress.
@@ -122,13 +121,16 @@ impl TimerState {
         let number = |at: usize| Some(i64::from_be_bytes(*checkpoint.get(at..)?.first_chunk()?));
         let (read_time, offset) =
             number(0).zip(number(16)).ok_or_else(|| unknown("the progress of its timer"))?;
-        let runtime = servers.runtime(addr).await?;
-        let waiting = runtime.get("timerCongestNum").and_then(|count| count.parse::<i64>().ok());
+        let told = BrokerState::of(servers.runtime(addr).await?);
         // A negative count shows more recalls than messages, and may hide a message.
-        let waiting = waiting.ok_or_else(|| unknown("the number of its timers"))?.saturating_abs();
+        let waiting = told
+            .status
+            .timers_waiting
+            .ok_or_else(|| unknown("the number of its timers"))?
+            .saturating_abs();
         let mut state = Self { delivered_until: Millis(read_time), counted_until: offset, waiting };
         if broker.state.is_on("timerRocksDBEnable") {
-            let now = wall_clock(&runtime).ok_or_else(|| unknown("its time"))?;
+            let now = told.wall_clock().ok_or_else(|| unknown("its time"))?;
             state.delivered_until =
                 state.delivered_until.min(Millis(now).plus(-ROCKSDB_TIMER_GRACE_MS));
             state.counted_until = i64::MAX;

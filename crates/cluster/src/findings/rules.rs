@@ -34,7 +34,7 @@ const CERTIFICATE_EXPIRY_WARNING_DAYS: [i64; 2] = [30, 7];
 /// A larger lag of a slave is reported.
 const SLAVE_LAG_BYTES_MAX: i64 = 16 << 20;
 /// More bytes that wait for dispatch are reported.
-const DISPATCH_LAG_BYTES_MAX: f64 = 64.0 * 1024.0 * 1024.0;
+const DISPATCH_LAG_BYTES_MAX: i64 = 64 << 20;
 /// A Raft member is reported if it is silent, or does not advance, for this time.
 const RAFT_MEMBER_TIMEOUT_MS: u64 = 5000;
 /// A part of the error with which a Raft member ignores a member of another installation.
@@ -47,7 +47,7 @@ const OBJECT_STORE_OUTAGE_MS_MAX: u64 = 30_000;
 /// A flush is reported if it is this much later than its settings allow.
 const FLUSH_LAG_MS_MAX: f64 = 30_000.0;
 /// A timer is reported if it is this many seconds behind.
-const TIMER_LAG_SECONDS_MAX: f64 = 60.0;
+const TIMER_LAG_SECONDS_MAX: i64 = 60;
 /// Fewer retries in a minute can come from one or two messages.
 const RETRIES_PER_MINUTE_MIN: u64 = 10;
 /// The open files that `docs/run/sizing.md` asks for.
@@ -200,7 +200,7 @@ impl<'a> HealthRules<'a> {
             let key = &broker.key;
             if let Some(answer) = broker.answer.as_ref().ok().filter(|answer| answer.claims(key)) {
                 // One process may answer at two addresses.
-                let process = (answer.runtime.get("bootTimestamp"), &answer.config);
+                let process = (answer.status.started_at, &answer.config);
                 claims.entry((&key.name, key.id)).or_default().insert(process, broker);
             }
         }
@@ -218,13 +218,11 @@ impl<'a> HealthRules<'a> {
         let registries = self.registries().into_iter();
         let mut servers: Vec<_> =
             registries.map(|(addr, it)| (Err(addr), it.clock, it.certificate_end)).collect();
-        servers.extend(self.snapshot.answers().map(|(broker, answer)| {
-            (
-                Ok(broker),
-                answer.clock,
-                answer.number(names::CERTIFICATE_EXPIRY_KEY).map(|at| at as i64),
-            )
-        }));
+        servers.extend(
+            self.snapshot
+                .answers()
+                .map(|(broker, answer)| (Ok(broker), answer.clock, answer.status.certificate_end)),
+        );
         let (now, limit) = (self.snapshot.time.0, self.bounds.clock_ms);
         let is_apart = |clock: &ClockSkew| clock.ahead_ms.saturating_abs() - clock.error_ms > limit;
         let tell = |finding: &mut Finding, clock: ClockSkew| {
@@ -401,13 +399,13 @@ impl<'a> HealthRules<'a> {
                 return;
             }
         };
-        let count = |key| answer.number(key).filter(|count| *count > 0.0).map(|count| count as i64);
-        if !answer.not_ready.is_empty() {
-            let causes = answer.not_ready.iter().map(|it| cause_in(it, &NOT_READY_CAUSES));
+        let status = &answer.status;
+        if !status.not_ready.is_empty() {
+            let causes = status.not_ready.iter().map(|it| cause_in(it, &NOT_READY_CAUSES));
             let causes: Vec<_> = causes.flatten().collect();
             self.add_for(&NOT_READY, broker)
                 .with("causes", (!causes.is_empty()).then_some(TemplateValue::Words(causes)))
-                .detail(Some(answer.not_ready.join("; ")));
+                .detail(Some(status.not_ready.join("; ")));
         }
         let [reads, writes] = [PERM_READ, PERM_WRITE].map(|bit| answer.permission() & bit != 0);
         if (!reads || !writes) && !self.snapshot.is_drained(&broker.key.name) {
@@ -420,23 +418,20 @@ impl<'a> HealthRules<'a> {
         self.failed_sends(broker, answer);
         self.losses(broker, answer);
         self.object_store(broker, answer);
-        if let Some(places) = count("commitLogDamaged") {
-            self.add_for(&LOG_DAMAGED, broker).with("places", TemplateValue::Count(places));
+        if let Some(places @ 1..) = status.log_damaged {
+            self.add_for(&LOG_DAMAGED, broker).with("places", TemplateValue::count(places));
         }
-        if let Some(bytes) = count("commitLogHealedBytes") {
-            self.add_for(&LOG_HEALED, broker).with("bytes", TemplateValue::Bytes(bytes));
+        if let Some(bytes @ 1..) = status.log_healed_bytes {
+            self.add_for(&LOG_HEALED, broker).with("bytes", TemplateValue::Bytes(bytes as i64));
         }
-        if let Some(bytes) =
-            answer.number("dispatchBehindBytes").filter(|it| *it > DISPATCH_LAG_BYTES_MAX)
-        {
-            self.add_for(&DISPATCH_BEHIND, broker)
-                .with("bytes", TemplateValue::Bytes(bytes as i64));
+        if let Some(bytes) = status.dispatch_lag_bytes.filter(|it| *it > DISPATCH_LAG_BYTES_MAX) {
+            self.add_for(&DISPATCH_BEHIND, broker).with("bytes", TemplateValue::Bytes(bytes));
         }
-        if let Some(used) = count("consumerOffsetTablePercent").filter(|used| *used >= 80) {
-            self.add_for(&OFFSETS_FULL, broker).with("used", TemplateValue::Count(used));
+        if let Some(used) = status.offset_table_percent.filter(|used| *used >= 80) {
+            self.add_for(&OFFSETS_FULL, broker).with("used", TemplateValue::Count(used as i64));
         }
-        if let Some(users) = count(names::ACL_NOT_ENFORCED_KEY) {
-            self.add_for(&RULES_NOT_ENFORCED, broker).with("users", TemplateValue::Count(users));
+        if let users @ 1.. = status.rules_not_enforced {
+            self.add_for(&RULES_NOT_ENFORCED, broker).with("users", TemplateValue::count(users));
         }
         if answer.has_controller() && answer.is_set("allAckInSyncStateSet", "false") {
             self.add_for(&EARLY_ACK, broker);
@@ -456,7 +451,7 @@ impl<'a> HealthRules<'a> {
 
     /// The recent failures that no state of the broker explains.
     fn failed_sends(&mut self, broker: &BrokerSnapshot, answer: &BrokerState) {
-        let recent = answer.failed_sends();
+        let recent = &answer.status.failed_sends;
         for (kind, reasons) in
             [(&SENDS_FAIL, &SERVER_SEND_FAILURES[..]), (&SENDS_REFUSED, &CLIENT_SEND_FAILURES[..])]
         {
@@ -480,7 +475,7 @@ impl<'a> HealthRules<'a> {
                 .with("own", TemplateValue::plain(format!("tieredStoreUrl={own}")))
                 .with("master", TemplateValue::plain(format!("tieredStoreUrl={of_master}")));
         }
-        let Some(state) = answer.tiered() else { return };
+        let Some(state) = &answer.status.tiered else { return };
         let is_disk_filling = answer.retention().is_some_and(|it| waits_for_copy(&it));
         let tolerated =
             (state.copy_millis / 2).clamp(OBJECT_STORE_OUTAGE_MS_MIN, OBJECT_STORE_OUTAGE_MS_MAX);
@@ -542,7 +537,7 @@ impl<'a> HealthRules<'a> {
         let times = answers.flat_map(|(_, answer)| {
             [
                 answer.retention().map(|state| state.expired_unread_at),
-                answer.given_up().map(|given_up| given_up.at),
+                answer.status.abandoned_transactions.as_ref().map(|given_up| given_up.at),
                 answer.setting(names::LOSSES_ACKNOWLEDGED_KEY).and_then(|at| at.parse().ok()),
             ]
         });
@@ -550,7 +545,7 @@ impl<'a> HealthRules<'a> {
     }
 
     fn master(&mut self, broker: &BrokerSnapshot, answer: &BrokerState) {
-        if let Some(given_up) = answer.given_up() {
+        if let Some(given_up) = &answer.status.abandoned_transactions {
             // Each member has these messages, and would report them again as the next master.
             let others = self.snapshot.answers().filter(|(other, answer)| {
                 other.key.name == broker.key.name
@@ -568,14 +563,14 @@ impl<'a> HealthRules<'a> {
                 .further_addrs = others;
         }
         if let Some(seconds) =
-            answer.number("timerReadBehind").filter(|it| *it > TIMER_LAG_SECONDS_MAX)
+            answer.status.timer_lag_seconds.filter(|it| *it > TIMER_LAG_SECONDS_MAX)
         {
-            self.add_for(&TIMERS_LATE, broker).with("time", TemplateValue::Seconds(seconds as i64));
+            self.add_for(&TIMERS_LATE, broker).with("time", TemplateValue::Seconds(seconds));
         }
-        for (key, kind) in
-            [(names::HELD_FOR_SLAVE_KEY, &HELD_FOR_SLAVE), (names::HELD_FOR_PAUSE_KEY, &PAUSED)]
+        let for_slave = Some(answer.status.held_for_slave).filter(|count| *count > 0);
+        for (held, kind) in [(for_slave, &HELD_FOR_SLAVE), (answer.status.held_for_pause, &PAUSED)]
         {
-            if let Some(messages) = answer.number(key) {
+            if let Some(messages) = held {
                 self.add_for(kind, broker).with("messages", TemplateValue::Count(messages as i64));
             }
         }
@@ -583,10 +578,9 @@ impl<'a> HealthRules<'a> {
         let allowed: f64 =
             pauses.iter().filter_map(|key| answer.setting(key)?.parse::<f64>().ok()).sum();
         if let Some(ms) =
-            answer.number(names::UNFLUSHED_MILLIS_KEY).filter(|ms| *ms > allowed + FLUSH_LAG_MS_MAX)
+            answer.status.unflushed_ms.filter(|ms| *ms as f64 > allowed + FLUSH_LAG_MS_MAX)
         {
-            self.add_for(&FLUSH_LATE, broker)
-                .with("time", TemplateValue::Seconds(ms as i64 / 1000));
+            self.add_for(&FLUSH_LATE, broker).with("time", TemplateValue::Seconds(ms / 1000));
         }
         self.missing_topics(broker, answer);
         let Some(ha) = answer.ha.as_ref().filter(|ha| ha.master) else { return };
@@ -605,7 +599,7 @@ impl<'a> HealthRules<'a> {
             return;
         }
         let promised = usize::from(answer.is_set("brokerRole", "SYNC_MASTER"));
-        let needed = answer.number(names::SLAVES_NEEDED_KEY).map_or(0, |needed| needed as usize);
+        let needed = answer.status.slaves_needed;
         let found = ha.ha_connection_info.iter().filter(|slave| slave.in_sync).count();
         if found < needed.max(promised) {
             let finding = self.add_for(&MASTER_WITHOUT_SLAVE, broker);
@@ -628,7 +622,7 @@ impl<'a> HealthRules<'a> {
                 answer.ha.as_ref().and_then(|ha| ha.ha_client_runtime_info.master_addr.as_ref());
             let finding = self.add_for(&SLAVE_NOT_FOLLOWING, broker);
             finding.with("port", port.filter(|port| !port.is_empty()).map(TemplateValue::plain));
-            let told = answer.runtime.get(names::NOT_FOLLOWING_KEY);
+            let told = answer.status.not_following.as_ref();
             let cause =
                 told.map_or(Some(NO_MASTER_KNOWN_TEXT), |it| cause_in(it, &NOT_FOLLOWING_CAUSES));
             finding
@@ -665,7 +659,7 @@ impl<'a> HealthRules<'a> {
     fn disk(&mut self, broker: &BrokerSnapshot, answer: &BrokerState, state: &RetentionState) {
         let Some(used) = state.used_percent else { return };
         // With an object store, early deletion loses nothing, but a file without a copy always stays.
-        let (is_tiered, lacks_copy) = (answer.tiered().is_some(), waits_for_copy(state));
+        let (is_tiered, lacks_copy) = (answer.status.tiered.is_some(), waits_for_copy(state));
         let forecast = match state.early_above_percent.filter(|_| !lacks_copy) {
             Some(_) if is_tiered => None,
             Some(_) => state.early_in_seconds.map(|seconds| (&DISK_FILLS, seconds)),
@@ -1142,8 +1136,8 @@ fn expires_in_time(answer: &BrokerState, state: &RetentionState, seconds: u64) -
     let fits = || {
         let reserved =
             answer.setting("fileReservedTime")?.parse::<f64>().ok()? * HOUR_SECONDS as f64;
-        let log = answer.number("commitLogMaxOffset")? - answer.number("commitLogMinOffset")?;
-        let oldest = answer.number("earliestMessageTimeStamp").filter(|at| *at > 0.0)?;
+        let log = answer.status.log_end? as f64 - answer.status.log_start? as f64;
+        let oldest = answer.status.first_stored_at.filter(|at| *at > 0)? as f64;
         let age = (answer.asked_at.0 as f64 - oldest) / 1000.0;
         // The log must be old enough, and it must have room for a whole retention at this rate.
         Some(age.min(log / state.bytes_per_second.max(1) as f64) + seconds as f64 >= reserved)
@@ -1161,8 +1155,7 @@ fn follows(answer: &BrokerState) -> bool {
     let knows_none = |ha: &HaRuntimeInfo| {
         !ha.master && ha.ha_client_runtime_info.master_addr.as_deref().is_none_or(str::is_empty)
     };
-    !answer.runtime.contains_key(names::NOT_FOLLOWING_KEY)
-        && !answer.ha.as_ref().is_some_and(knows_none)
+    answer.status.not_following.is_none() && !answer.ha.as_ref().is_some_and(knows_none)
 }
 
 fn words(check: QueryKind) -> LocalizedText {

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use skua_protocol::Millis;
 use skua_protocol::body::{
-    AbandonedTransactions, DeadLetters, ExpiredUnread, FilterMiss, GroupSummary, HaConnectionInfo,
-    HaRuntimeInfo, LastMinuteCounts, LossCause, LostBroker, NextUnreadExpiry, RaftMember,
-    RaftStatus, ReplicasInfo, RetentionReason, RetentionState, StrandedMessages, StuckQueue,
-    SubscriptionSet, TieredState, TopicFilter, TopicProgress, TopicSummary,
+    AbandonedTransactions, BrokerStatus, DeadLetters, ExpiredUnread, FilterMiss, GroupSummary,
+    HaConnectionInfo, HaRuntimeInfo, LastMinuteCounts, LossCause, LostBroker, NextUnreadExpiry,
+    RaftMember, RaftStatus, ReplicasInfo, RetentionReason, RetentionState, StrandedMessages,
+    StuckQueue, SubscriptionSet, TieredState, TopicFilter, TopicProgress, TopicSummary,
 };
 use skua_protocol::names;
 
@@ -29,15 +29,15 @@ fn pairs(list: &[(&str, &str)]) -> std::collections::BTreeMap<String, String> {
 }
 
 fn answer(id: i64) -> BrokerState {
+    let runtime = pairs(&[
+        ("skuaVersion", "1"),
+        ("commitLogDiskRatio", "0.40"),
+        ("commitLogMaxOffset", "1000000"),
+        ("commitLogDirCapacity", "Total : 100.0 GiB, Free : 60.0 GiB."),
+        ("dispatchBehindBytes", "0"),
+    ]);
     BrokerState {
         asked_at: Millis(NOW),
-        runtime: pairs(&[
-            (names::SKUA_VERSION, "1"),
-            ("commitLogDiskRatio", "0.40"),
-            ("commitLogMaxOffset", "1000000"),
-            ("commitLogDirCapacity", "Total : 100.0 GiB, Free : 60.0 GiB."),
-            ("dispatchBehindBytes", "0"),
-        ]),
         config: pairs(&[
             ("httpPort", "0"),
             ("brokerRole", if id == 0 { "SYNC_MASTER" } else { "SLAVE" }),
@@ -62,7 +62,7 @@ fn answer(id: i64) -> BrokerState {
         }),
         metrics: [("process_open_fds".into(), 100.0), ("process_max_fds".into(), 65_536.0)].into(),
         clock: Some(ClockSkew { ahead_ms: 0, error_ms: 0 }),
-        ..BrokerState::default()
+        ..BrokerState::of(runtime)
     }
 }
 
@@ -172,6 +172,12 @@ fn set(answer: &mut BrokerState, key: &str, value: &str) {
 
 fn run(answer: &mut BrokerState, key: &str, value: &str) {
     answer.runtime.insert(key.into(), value.into());
+    answer.status = BrokerStatus::from_table(&answer.runtime);
+}
+
+fn leave_out(answer: &mut BrokerState, key: &str) {
+    answer.runtime.remove(key);
+    answer.status = BrokerStatus::from_table(&answer.runtime);
 }
 
 #[test]
@@ -248,7 +254,8 @@ fn slaves_without_a_master_are_told_once() {
 
 #[test]
 fn a_broker_that_is_not_ready_tells_why() {
-    let found = told_of(|answer| answer.not_ready.push("messages are refused: full".into()));
+    let found =
+        told_of(|answer| run(answer, "notReadyCauses", r#"["messages are refused: full"]"#));
     assert_eq!(found, [(Severity::Critical, "not-ready")]);
 }
 
@@ -287,15 +294,15 @@ fn a_drained_broker_is_a_note() {
 #[test]
 fn failed_sends_and_late_work_are_told() {
     let with = |key, value| told_of(|answer| run(answer, key, value));
-    let failed = |value| with(names::FAILED_SENDS_KEY, value);
+    let failed = |value| with("sendsFailedMillisAgo", value);
     assert_eq!(failed(r#"{"flush_slave_timeout":100}"#), [(Severity::Warning, "sends-fail")]);
     assert_eq!(failed(r#"{"flush_slave_timeout":30000}"#), [(Severity::Note, "sends-fail")]);
     assert_eq!(failed(r#"{"rate_limit":100}"#), [(Severity::Note, "sends-fail")]);
     assert_eq!(with("timerReadBehind", "300"), [(Severity::Warning, "timers-late")]);
-    assert_eq!(with(names::HELD_FOR_SLAVE_KEY, "3"), [(Severity::Warning, "messages-held")]);
-    assert_eq!(with(names::HELD_FOR_PAUSE_KEY, "0"), [(Severity::Note, "consumers-paused")]);
-    assert_eq!(with(names::UNFLUSHED_MILLIS_KEY, "9000"), []);
-    assert_eq!(with(names::UNFLUSHED_MILLIS_KEY, "90000"), [(Severity::Warning, "flush-late")]);
+    assert_eq!(with("messagesHeldForSlave", "3"), [(Severity::Warning, "messages-held")]);
+    assert_eq!(with("messagesHeldForPause", "0"), [(Severity::Note, "consumers-paused")]);
+    assert_eq!(with("unflushedMillis", "9000"), []);
+    assert_eq!(with("unflushedMillis", "90000"), [(Severity::Warning, "flush-late")]);
 }
 
 #[test]
@@ -469,7 +476,7 @@ fn retention(snapshot: &mut ClusterSnapshot, change: impl FnOnce(&mut RetentionS
         ..RetentionState::default()
     };
     change(&mut state);
-    run(at(snapshot, 0), names::RETENTION_STATE_KEY, &skua_protocol::json::to_string(&state));
+    run(at(snapshot, 0), "retentionState", &skua_protocol::json::to_string(&state));
 }
 
 #[test]
@@ -509,16 +516,16 @@ fn a_filling_disk_names_the_first_loss_and_the_topic_that_fills_it() {
         ..<_>::default()
     };
     snapshot.topics.insert("%RETRY%G".into(), EntriesByBroker { is_system: true, ..parts(storm) });
-    let state = at(&mut snapshot, 0).runtime[names::RETENTION_STATE_KEY].clone();
-    run(at(&mut snapshot, 1), names::RETENTION_STATE_KEY, &state);
+    let state = at(&mut snapshot, 0).runtime["retentionState"].clone();
+    run(at(&mut snapshot, 1), "retentionState", &state);
     let finding = one(&snapshot);
     assert!(finding.what().contains("%RETRY%G receives") && finding.cure().is_none(), "{finding}");
-    at(&mut snapshot, 1).runtime.remove(names::RETENTION_STATE_KEY);
+    leave_out(at(&mut snapshot, 1), "retentionState");
 
     retention(&mut snapshot, |it| it.deletes_early = true);
     assert_eq!(told(&snapshot), [(Severity::Critical, "disk-full")]);
     retention(&mut snapshot, |it| it.refuses_sends = true);
-    at(&mut snapshot, 0).not_ready.push("messages are refused".into());
+    run(at(&mut snapshot, 0), "notReadyCauses", r#"["messages are refused"]"#);
     assert_eq!(told(&snapshot), [(Severity::Critical, "disk-full")]);
 
     assert_eq!(one(&snapshot).cure(), None);
@@ -563,7 +570,7 @@ fn with_object_store(change: impl FnOnce(&mut TieredState)) -> ClusterSnapshot {
     let mut state = TieredState { copy_millis: 60_000, ..TieredState::default() };
     change(&mut state);
     let mut snapshot = healthy();
-    run(at(&mut snapshot, 0), names::TIERED_STATE_KEY, &skua_protocol::json::to_string(&state));
+    run(at(&mut snapshot, 0), "tieredState", &skua_protocol::json::to_string(&state));
     snapshot
 }
 
@@ -577,8 +584,8 @@ fn an_object_store_that_fails_for_long_is_one_finding() {
     };
     assert_eq!(told(&failing_for(2000)), []);
     let mut snapshot = failing_for(90_000);
-    let state = at(&mut snapshot, 0).runtime[names::TIERED_STATE_KEY].clone();
-    run(at(&mut snapshot, 1), names::TIERED_STATE_KEY, &state);
+    let state = at(&mut snapshot, 0).runtime["tieredState"].clone();
+    run(at(&mut snapshot, 1), "tieredState", &state);
     assert_eq!(told(&snapshot), [(Severity::Warning, "object-store-fails")]);
     let finding = one(&snapshot);
     assert!(finding.of() == "a:0" && finding.what().ends_with("(no route)"), "{finding}");
@@ -640,11 +647,7 @@ fn one_acknowledgement_covers_all_losses_and_all_members() {
     let mut snapshot = with_group(0, 1, |it| it.expired_unread = vec![loss]);
     let given_up =
         AbandonedTransactions { at: 100, messages: 2, ..AbandonedTransactions::default() };
-    run(
-        at(&mut snapshot, 0),
-        names::ABANDONED_TRANSACTIONS_KEY,
-        &skua_protocol::json::to_string(&given_up),
-    );
+    run(at(&mut snapshot, 0), "transactionsGivenUp", &skua_protocol::json::to_string(&given_up));
     set(at(&mut snapshot, 1), names::LOSSES_ACKNOWLEDGED_KEY, "0");
     let cures: Vec<_> = found(&snapshot).iter().filter_map(Finding::cure).collect();
     assert_eq!(Vec::from_iter(cures.iter().map(|it| it.matches("-v 100").count())), [2, 1]);
@@ -652,7 +655,7 @@ fn one_acknowledgement_covers_all_losses_and_all_members() {
 
     let mut snapshot = healthy();
     let state = RetentionState { expired_unread: 5, deleted_waiting: 2, ..<_>::default() };
-    run(at(&mut snapshot, 1), names::RETENTION_STATE_KEY, &skua_protocol::json::to_string(&state));
+    run(at(&mut snapshot, 1), "retentionState", &skua_protocol::json::to_string(&state));
     let expected = [(Severity::Critical, "unread-deleted"), (Severity::Warning, "waiting-deleted")];
     assert_eq!(told(&snapshot), expected);
 }
@@ -823,7 +826,7 @@ fn a_broker_at_which_nobody_reads_is_told_and_counts_as_lag() {
 #[test]
 fn the_chinese_text_names_why_a_slave_does_not_follow() {
     let mut snapshot = healthy();
-    run(at(&mut snapshot, 1), names::NOT_FOLLOWING_KEY, "cannot connect to 10.0.0.1:10912");
+    run(at(&mut snapshot, 1), "notFollowingCause", "cannot connect to 10.0.0.1:10912");
     let why = one(&snapshot).json()["text"]["zh"]["why"].to_string();
     assert!(why.contains("无法连接主节点"), "{why}");
 }
@@ -863,7 +866,7 @@ fn losses_are_named_with_their_numbers() {
         messages: 2,
         ..AbandonedTransactions::default()
     });
-    let found = told_of(|answer| run(answer, names::ABANDONED_TRANSACTIONS_KEY, &given_up));
+    let found = told_of(|answer| run(answer, "transactionsGivenUp", &given_up));
     assert_eq!(found, [(Severity::Critical, "transactions-given-up")]);
 
     let mut snapshot = healthy();
@@ -881,7 +884,7 @@ fn losses_are_named_with_their_numbers() {
 fn a_blocked_replication_port_is_one_finding_with_the_cause_of_the_slave() {
     let mut snapshot = healthy();
     at(&mut snapshot, 0).ha = Some(HaRuntimeInfo { master: true, ..HaRuntimeInfo::default() });
-    run(at(&mut snapshot, 1), names::NOT_FOLLOWING_KEY, "cannot connect");
+    run(at(&mut snapshot, 1), "notFollowingCause", "cannot connect");
     let finding = one(&snapshot);
     assert_eq!((finding.level, &*finding.of()), (Severity::Critical, "a:1"));
     let text = finding.to_string();
@@ -919,8 +922,8 @@ fn the_same_fault_of_all_brokers_is_one_finding() {
         (0..2).for_each(|nth| run(at(&mut snapshot, nth), key, &value.to_string()));
         told(&snapshot)
     };
-    assert_eq!(with(names::ACL_NOT_ENFORCED_KEY, 1), [(Severity::Warning, "rules-not-enforced")]);
-    let ends_in = |days: i64| with(names::CERTIFICATE_EXPIRY_KEY, NOW + days * 86_400_000);
+    assert_eq!(with("rulesNotEnforced", 1), [(Severity::Warning, "rules-not-enforced")]);
+    let ends_in = |days: i64| with("certificateEndMillis", NOW + days * 86_400_000);
     assert_eq!(ends_in(31), []);
     assert_eq!(ends_in(20), [(Severity::Warning, "certificate-expires")]);
     assert_eq!(ends_in(-1), [(Severity::Critical, "certificate-expires")]);
@@ -937,7 +940,7 @@ fn the_unknown_is_never_called_good() {
         is_silent: false,
     });
     assert_eq!(verdict(&found(&snapshot)), "not everything could be checked, 1 note");
-    let java = told_of(|answer| drop(answer.runtime.remove(names::SKUA_VERSION)));
+    let java = told_of(|answer| leave_out(answer, "skuaVersion"));
     assert_eq!(java, [(Severity::Note, "unchecked")]);
     let mut snapshot = healthy();
     snapshot.name_servers.iter_mut().flat_map(|it| &mut it.registry).for_each(|it| it.lost = None);
@@ -979,7 +982,7 @@ fn keys_that_do_nothing_or_are_misspelt_are_told() {
     assert_eq!(inert, [(Severity::Note, "config-inert")]);
     // Java's broker uses keys that Skua ignores.
     let java = told_of(|answer| {
-        answer.runtime.remove(names::SKUA_VERSION);
+        leave_out(answer, "skuaVersion");
         set(answer, "serverWorkerThreads", "96");
     });
     assert_eq!(java, [(Severity::Note, "unchecked")]);

@@ -376,13 +376,13 @@ async fn member(
         let advice = if gap.is_silent { String::new() } else { format!("; {ACCOUNT_ADVICE}") };
         return Err(AdminError::other(gap.cause.clone() + &advice));
     }
-    let offset = |key| answer.number(key).unwrap_or(0.0).max(0.0) as u64;
+    let offset = |told: Option<i64>| told.unwrap_or(0).max(0) as u64;
     let mut member = BrokerReplica {
         id: broker.key.id,
         addr: broker.addr.clone(),
         config: answer.config.clone(),
         software: answer.software(),
-        log_bytes: offset("commitLogMaxOffset").saturating_sub(offset("commitLogMinOffset")),
+        log_bytes: offset(answer.status.log_end).saturating_sub(offset(answer.status.log_start)),
         access: answer.access.clone().unwrap_or_default(),
         ..BrokerReplica::default()
     };

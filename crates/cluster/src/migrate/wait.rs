@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use skua_protocol::body::{BrokerReplicasInfo, ClusterInfo, ReplicasInfo, TopicList};
-use skua_protocol::names::{self, AUTO_CREATE_TOPIC, MASTER_ID};
+use skua_protocol::names::{AUTO_CREATE_TOPIC, MASTER_ID};
 use skua_protocol::request::{
     ControllerGetSyncStateData, GetAllTopicListFromNameServer, GetBrokerClusterInfo,
     GetRouteInfoByTopic,
@@ -174,10 +174,11 @@ async fn broker(
 
 /// Fails for a slave that does not follow its master.
 async fn log_end(cluster: &ClusterClient, addr: &str) -> Result<i64, AdminError> {
-    let runtime = cluster.runtime(addr).await?;
-    if let Some(cause) = runtime.get(names::NOT_FOLLOWING_KEY) {
+    let status = cluster.status(addr).await?;
+    if let Some(cause) = status.not_following {
         return Err(AdminError::other(format!("{addr} does not follow its master: {cause}")));
     }
-    let end = ServerProperties(&runtime).number("commitLogMaxOffset");
-    end.ok_or_else(|| AdminError::other(format!("{addr} does not say where its log ends")))
+    status
+        .log_end
+        .ok_or_else(|| AdminError::other(format!("{addr} does not say where its log ends")))
 }

@@ -100,8 +100,8 @@ impl BrokerMetadata {
     }
 
     /// The address and the start time of the master's process.
-    pub(crate) fn process(&self) -> (String, Option<String>) {
-        (self.addr.clone(), self.state.boot_time().cloned())
+    pub(crate) fn process(&self) -> (String, Option<i64>) {
+        (self.addr.clone(), self.state.status.started_at)
     }
 
     pub(crate) fn writer<'a>(&'a self, cluster: &'a ClusterClient) -> BatchWriter<'a> {

@@ -1,8 +1,6 @@
 //! The program that a broker runs. No other place decides that.
 
-use std::collections::BTreeMap;
-
-use skua_protocol::names::SKUA_VERSION;
+use skua_protocol::body::BrokerStatus;
 
 /// Major, minor and patch version.
 pub type Version = (u32, u32, u32);
@@ -21,13 +19,13 @@ impl Default for Software {
 }
 
 impl Software {
-    /// Only the broker itself writes its runtime information. Its configuration proves nothing, because an
+    /// Only the broker itself writes its status. Its configuration proves nothing, because an
     /// operator can give RocketMQ a file with the keys of Skua.
-    pub fn of(runtime: &BTreeMap<String, String>) -> Self {
-        if runtime.contains_key(SKUA_VERSION) {
+    pub fn of(status: &BrokerStatus) -> Self {
+        if status.skua_version.is_some() {
             return Self::Skua;
         }
-        Self::RocketMq(runtime.get("brokerVersionDesc").and_then(|name| parse_version(name)))
+        Self::RocketMq(status.rocketmq_version.as_deref().and_then(parse_version))
     }
 
     pub(crate) fn is_skua(self) -> bool {
@@ -83,15 +81,13 @@ mod tests {
 
     #[test]
     fn skua_is_known_although_it_also_names_a_version_of_rocketmq() {
-        let of = |pairs: &[(&str, &str)]| {
-            Software::of(
-                &pairs.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect(),
-            )
+        let of = |rocketmq: &str, skua: Option<&str>| {
+            let (rocketmq_version, skua_version) = (Some(rocketmq.into()), skua.map(Into::into));
+            Software::of(&BrokerStatus { rocketmq_version, skua_version, ..<_>::default() })
         };
-        let named = |version| ("brokerVersionDesc", version);
-        assert_eq!(of(&[named("V5_5_0"), (SKUA_VERSION, "1.0.0")]), Software::Skua);
-        assert!(of(&[named("V4_9_8_SNAPSHOT")]).is_rocketmq_4());
-        assert_eq!(of(&[named("HIGHER_VERSION")]), Software::RocketMq(None));
+        assert_eq!(of("V5_5_0", Some("1.0.0")), Software::Skua);
+        assert!(of("V4_9_8_SNAPSHOT", None).is_rocketmq_4());
+        assert_eq!(of("HIGHER_VERSION", None), Software::RocketMq(None));
         assert!(!Software::RocketMq(None).is_rocketmq_4());
     }
 

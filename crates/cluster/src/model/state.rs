@@ -4,10 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use skua_protocol::Millis;
 use skua_protocol::body::{
-    AbandonedTransactions, HaRuntimeInfo, PERM_READ, PERM_WRITE, RaftStatus, RetentionState,
-    TieredState,
+    BrokerStatus, HaRuntimeInfo, PERM_READ, PERM_WRITE, RaftStatus, RetentionState,
 };
-use skua_protocol::names::{self, MASTER_ID};
+use skua_protocol::names::MASTER_ID;
 
 use super::Software;
 use crate::client::ClusterClient;
@@ -24,13 +23,15 @@ pub struct ClockSkew {
     pub error_ms: i64,
 }
 
-/// The state of a broker. Only a survey fills more than `runtime` and `config`. It leaves a field empty if
+/// The state of a broker. Only a survey fills more than `status`, `runtime` and `config`. It leaves a field empty if
 /// the answer is missing.
 #[derive(Clone, Debug, Default)]
 pub struct BrokerState {
     /// The time of this machine at half of the wait for `runtime`.
     pub asked_at: Millis,
     pub clock: Option<ClockSkew>,
+    pub status: BrokerStatus,
+    /// The whole runtime information, from which `status` is read.
     pub runtime: BTreeMap<String, String>,
     pub config: BTreeMap<String, String>,
     pub ha: Option<HaRuntimeInfo>,
@@ -42,22 +43,40 @@ pub struct BrokerState {
     pub growth: Option<f64>,
     /// The few metrics that are not in `runtime`.
     pub metrics: BTreeMap<String, f64>,
-    /// The reasons if the broker is not ready, from `runtime` or from `/ready`.
-    pub not_ready: Vec<String>,
 }
 
 impl BrokerState {
-    pub async fn read(cluster: &ClusterClient, addr: &str) -> Result<Self, AdminError> {
-        let runtime = cluster.runtime(addr).await?;
-        Ok(Self { runtime, config: cluster.broker_config(addr).await?, ..Self::default() })
+    pub(crate) fn of(runtime: BTreeMap<String, String>) -> Self {
+        Self { status: BrokerStatus::from_table(&runtime), runtime, ..Self::default() }
+    }
+
+    pub(crate) async fn read(cluster: &ClusterClient, addr: &str) -> Result<Self, AdminError> {
+        let state = Self::of(cluster.runtime(addr).await?);
+        Ok(Self { config: cluster.broker_config(addr).await?, ..state })
     }
 
     pub(crate) fn software(&self) -> Software {
-        Software::of(&self.runtime)
+        Software::of(&self.status)
     }
 
-    pub fn number(&self, key: &str) -> Option<f64> {
-        self.runtime.get(key)?.trim().parse().ok()
+    /// The messages that clients have sent, and those that they have got, since the start.
+    pub fn message_totals(&self) -> [Option<i64>; 2] {
+        ["msgPutTotalTodayNow", "msgGetTotalTodayNow"]
+            .map(|key| self.runtime.get(key)?.parse().ok())
+    }
+
+    /// The broker's wall clock. RocketMQ's brokers tell only their start and their running time, such as
+    /// `[ 0 days, 0 hours, 2 minutes, 54 seconds ]`. It is cut to seconds, so half a second is added.
+    pub(crate) fn wall_clock(&self) -> Option<i64> {
+        if self.status.clock.is_some() {
+            return self.status.clock;
+        }
+        let parts = self.runtime.get("runtime")?.split(|letter: char| !letter.is_ascii_digit());
+        let numbers: Vec<i64> =
+            parts.filter_map(|part| part.parse::<i32>().ok().map(i64::from)).collect();
+        let [days, hours, minutes, seconds] = numbers[..] else { return None };
+        let running = (((days * 24 + hours) * 60 + minutes) * 60 + seconds) * 1000;
+        self.status.started_at?.checked_add(running + 500)
     }
 
     pub fn setting(&self, key: &str) -> Option<&str> {
@@ -74,15 +93,8 @@ impl BrokerState {
 
     /// Whether the broker says that it is a master. RocketMQ 4 tells that only in its configuration.
     pub fn is_master(&self) -> bool {
-        match self.runtime.get("brokerActive") {
-            Some(active) => active == "true",
-            None => self.setting("brokerRole").is_some_and(|role| role != "SLAVE"),
-        }
-    }
-
-    /// The start time of the broker's process, as a text.
-    pub(crate) fn boot_time(&self) -> Option<&String> {
-        self.runtime.get("bootTimestamp")
+        let is_configured = || self.setting("brokerRole").is_some_and(|role| role != "SLAVE");
+        self.status.is_master.unwrap_or_else(is_configured)
     }
 
     /// True if the broker says that it has this name and id now.
@@ -112,9 +124,9 @@ impl BrokerState {
 
     /// `Skua 0.3.0` or `RocketMQ 5.5.0`.
     pub fn version(&self) -> Option<String> {
-        match self.runtime.get(names::SKUA_VERSION) {
+        match &self.status.skua_version {
             Some(version) => Some(format!("Skua {version}")),
-            None => self.runtime.get("brokerVersionDesc").map(|version| {
+            None => self.status.rocketmq_version.as_ref().map(|version| {
                 format!("RocketMQ {}", version.trim_start_matches('V').replace('_', "."))
             }),
         }
@@ -127,23 +139,12 @@ impl BrokerState {
 
     /// The bits of `brokerPermission` that a drain leaves.
     pub fn permission(&self) -> i32 {
-        let effective = self.runtime.get(names::PERMISSION_KEY).and_then(|it| it.parse().ok());
-        effective.unwrap_or_else(|| self.configured_permission())
+        self.status.permission.unwrap_or_else(|| self.configured_permission())
     }
 
     /// Whether the marker of a drain closes this broker. RocketMQ and Skua 0.3.0 need keys in their files.
     pub(crate) fn obeys_drain_marker(&self) -> bool {
-        self.runtime.contains_key(names::PERMISSION_KEY)
-    }
-
-    /// The milliseconds since a send last failed, by reason.
-    pub(crate) fn failed_sends(&self) -> BTreeMap<String, i64> {
-        let told = self.runtime.get(names::FAILED_SENDS_KEY);
-        told.and_then(|told| serde_json::from_str(told).ok()).unwrap_or_default()
-    }
-
-    pub fn given_up(&self) -> Option<AbandonedTransactions> {
-        serde_json::from_str(self.runtime.get(names::ABANDONED_TRANSACTIONS_KEY)?).ok()
+        self.status.permission.is_some()
     }
 
     /// `tieredStoreUrl` without its options, because each broker may have its own way to the bucket. It is
@@ -154,18 +155,14 @@ impl BrokerState {
         (!self.config.is_empty()).then(|| bucket.trim_end_matches('/'))
     }
 
-    /// `None` if the broker has no object store.
-    pub(crate) fn tiered(&self) -> Option<TieredState> {
-        serde_json::from_str(self.runtime.get(names::TIERED_STATE_KEY)?).ok()
-    }
-
     /// The use of the disk with its limits. If the broker does not tell them, they come from its
     /// settings and from `growth`.
     pub fn retention(&self) -> Option<RetentionState> {
-        if let Some(told) = self.runtime.get(names::RETENTION_STATE_KEY) {
-            return serde_json::from_str(told).ok();
+        if self.status.retention.is_some() {
+            return self.status.retention.clone();
         }
-        let used = self.number("commitLogDiskRatio").filter(|ratio| *ratio >= 0.0)? * 100.0;
+        let ratio: f64 = self.runtime.get("commitLogDiskRatio")?.trim().parse().ok()?;
+        let used = (ratio >= 0.0).then_some(ratio * 100.0)?;
         let limit = |key, usual| self.setting(key).and_then(|it| it.parse().ok()).unwrap_or(usual);
         let refused: u8 = limit("diskSpaceWarningLevelRatio", 90).min(90);
         let early = Some(limit("diskSpaceCleanForciblyRatio", 85).min(85))

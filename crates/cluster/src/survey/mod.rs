@@ -20,7 +20,6 @@ use crate::client::{self, ClusterClient};
 use crate::failure::AdminError;
 use crate::time;
 use broker_query::{BrokerQuery, QueryCache};
-pub(crate) use servers::wall_clock;
 pub use servers::{http_addr, http_get};
 pub use snapshot::*;
 

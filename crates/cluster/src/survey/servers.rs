@@ -88,20 +88,6 @@ fn clock(told: i64, before: Millis) -> ClockSkew {
     ClockSkew { ahead_ms: told.saturating_sub(before.plus(error_ms).0), error_ms }
 }
 
-/// A broker's wall clock. RocketMQ's brokers tell only their start and their running time, such as
-/// `[ 0 days, 0 hours, 2 minutes, 54 seconds ]`. It is cut to seconds, so half a second is added.
-pub(crate) fn wall_clock(runtime: &BTreeMap<String, String>) -> Option<i64> {
-    if let Some(told) = runtime.get(names::CLOCK_MILLIS_KEY) {
-        return told.parse().ok();
-    }
-    let parts = runtime.get("runtime")?.split(|letter: char| !letter.is_ascii_digit());
-    let numbers: Vec<i64> =
-        parts.filter_map(|part| part.parse::<i32>().ok().map(i64::from)).collect();
-    let [days, hours, minutes, seconds] = numbers[..] else { return None };
-    let running = (((days * 24 + hours) * 60 + minutes) * 60 + seconds) * 1000;
-    runtime.get("bootTimestamp")?.parse::<i64>().ok()?.checked_add(running + 500)
-}
-
 /// The state of a broker. Unless `is_whole`, the answer has only its counters and settings.
 pub(crate) async fn broker(visit: &BrokerQuery<'_>, is_whole: bool) -> BrokerSnapshot {
     let (key, addr) = (visit.source.key.clone(), visit.source.addr.clone());
@@ -116,10 +102,8 @@ pub(crate) async fn broker(visit: &BrokerQuery<'_>, is_whole: bool) -> BrokerSna
         }
     };
     let asked_at = before.plus(time::now().since(before) / 2);
-    let clock = wall_clock(&runtime).map(|told| clock(told, before));
-    let not_ready = runtime.get(names::NOT_READY_KEY).and_then(|it| serde_json::from_str(it).ok());
-    let not_ready = not_ready.unwrap_or_default();
-    let mut answer = BrokerState { asked_at, clock, runtime, not_ready, ..BrokerState::default() };
+    let mut answer = BrokerState { asked_at, ..BrokerState::of(runtime) };
+    answer.clock = answer.wall_clock().map(|told| clock(told, before));
     let config = visit.or_gap(QueryKind::Settings, visit.call("", &GetBrokerConfig {}).await);
     answer.config = config.map(|config| config.properties()).unwrap_or_default();
     if is_whole {
@@ -152,25 +136,25 @@ async fn complete(visit: &BrokerQuery<'_>, answer: &mut BrokerState) {
             visit.or_gap(QueryKind::Http, body.ok_or_else(silent))
         });
         answer.metrics = page.as_deref().map(metrics).unwrap_or_default();
-        if answer.not_ready.is_empty() {
-            answer.not_ready = ready.as_deref().map(reasons).unwrap_or_default();
+        if answer.status.not_ready.is_empty() {
+            answer.status.not_ready = ready.as_deref().map(reasons).unwrap_or_default();
         }
     }
-    if !answer.runtime.contains_key(names::RETENTION_STATE_KEY) {
-        answer.growth = growth(visit, measured, answer.number("commitLogMaxOffset")).await;
+    if answer.status.retention.is_none() {
+        answer.growth = growth(visit, measured, answer.status.log_end).await;
     }
 }
 
 /// The growth of a log since the last survey. The first survey measures twice.
-async fn growth(visit: &BrokerQuery<'_>, at: Instant, end: Option<f64>) -> Option<f64> {
-    let (addr, now) = (&visit.source.addr, (at, end?));
+async fn growth(visit: &BrokerQuery<'_>, at: Instant, end: Option<i64>) -> Option<f64> {
+    let (addr, now) = (&visit.source.addr, (at, end? as f64));
     let last = visit.memory.log_ends.borrow_mut().insert(addr.clone(), now);
     let (first, second) = match last {
         Some(last) => (last, now),
         None => {
             tokio::time::sleep_until((at + GROWTH_SAMPLE_INTERVAL).into()).await;
-            let end = visit.cluster.runtime(addr).await.ok()?.get("commitLogMaxOffset")?.parse();
-            (now, (Instant::now(), end.ok()?))
+            let end = visit.cluster.status(addr).await.ok()?.log_end?;
+            (now, (Instant::now(), end as f64))
         }
     };
     Some((second.1 - first.1) / (second.0 - first.0).max(GROWTH_SAMPLE_INTERVAL).as_secs_f64())
@@ -336,7 +320,7 @@ mod tests {
         let runtime =
             [("bootTimestamp", "1000"), ("runtime", "[ 0 days, 0 hours, 2 minutes, 54 seconds ]")];
         let runtime = runtime.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
-        assert_eq!(wall_clock(&runtime), Some(175_500));
+        assert_eq!(BrokerState::of(runtime).wall_clock(), Some(175_500));
     }
 
     #[test]

@@ -75,11 +75,10 @@ impl ClusterSnapshot {
 
     /// The bytes of its master's log that a slave lacks.
     pub fn behind(&self, slave: &BrokerSnapshot) -> Option<i64> {
-        let end =
-            |broker: &BrokerSnapshot| broker.answer.as_ref().ok()?.number("commitLogMaxOffset");
+        let end = |broker: &BrokerSnapshot| broker.answer.as_ref().ok()?.status.log_end;
         let master =
             self.members(&slave.key.name).find(|it| it.is_master() && !slave.is_master())?;
-        Some((end(master)? - end(slave)?).max(0.0) as i64)
+        Some(end(master)?.saturating_sub(end(slave)?).max(0))
     }
 
     /// The dead letters of a group at all brokers; `None` if they are not known.

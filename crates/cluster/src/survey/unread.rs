@@ -69,9 +69,9 @@ pub fn fill(snapshot: &mut ClusterSnapshot) {
     let gaps = snapshot.gaps.iter().filter(|gap| gap.check == QueryKind::Groups);
     // The clients of a broker that has just started are not back yet.
     let new = snapshot.answers().filter(|(broker, answer)| {
-        let times = answer.number(names::CLOCK_MILLIS_KEY).zip(answer.number("bootTimestamp"));
+        let times = answer.status.clock.zip(answer.status.started_at);
         broker.is_master()
-            && times.is_some_and(|(now, start)| now - start < CLIENT_UPTIME_MS_MIN as f64)
+            && times.is_some_and(|(now, start)| now.saturating_sub(start) < CLIENT_UPTIME_MS_MIN)
     });
     let unknown: BTreeSet<String> = gaps
         .map(|gap| &gap.source.key)

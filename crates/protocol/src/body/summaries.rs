@@ -225,8 +225,7 @@ pub struct StrandedMessages {
     pub read_queues_needed: i32,
 }
 
-/// The state of a broker's retention. The runtime information has it as JSON, under the key
-/// [`RETENTION_STATE_KEY`](crate::names::RETENTION_STATE_KEY).
+/// The state of a broker's retention.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct RetentionState {
@@ -293,8 +292,7 @@ impl RetentionReason {
     }
 }
 
-/// The state of a broker's object store. The runtime information has it as JSON, under the key
-/// [`TIERED_STATE_KEY`](crate::names::TIERED_STATE_KEY), if `tieredStoreUrl` is set.
+/// The state of a broker's object store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct TieredState {
@@ -345,8 +343,7 @@ pub struct TieredRequests {
     pub upload_bytes: u64,
 }
 
-/// Transactions that a broker gave up. The runtime information has them as JSON, under the key
-/// [`ABANDONED_TRANSACTIONS_KEY`](crate::names::ABANDONED_TRANSACTIONS_KEY), if there are any.
+/// Transactions that a broker gave up.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct AbandonedTransactions {

@@ -12,6 +12,7 @@ use skua_broker::{
 };
 use skua_namesrv::Namesrv;
 use skua_node::{RaftAdmin, Readiness, RegistrationStatus};
+use skua_protocol::body::BrokerStatus;
 use skua_protocol::latency::LatencyHistogram;
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, QueueId, QueueOffset, RequestCode, ResponseCode, names};
@@ -60,24 +61,25 @@ impl MetricsSource for BrokerMetricsSource {
     fn metrics(&self) -> Vec<MetricFamily> {
         let mut of_topics = TopicMetricFamilies::new(self.storage());
         let metrics = self.broker.metrics(clock::now(), |metric| of_topics.add(metric));
-        let mut families = self.of_tables(&metrics);
+        let status = &self.broker.status(clock::now());
+        let mut families = self.of_tables(&metrics, status);
         // The largest lags come first, because a full page keeps the first of several equal values.
         let mut of_largest = TopicMetricFamilies::new(self.storage());
         metrics.lags.iter().for_each(|lag| of_largest.add_lag(lag));
         families.extend(of_largest.into_families().into_iter().chain(of_topics.into_families()));
         families.extend(self.of_clients(&metrics));
-        families.extend(self.of_conditions());
+        families.extend(self.of_conditions(status));
         families.push(of_certificate("broker", &self.tls));
         families.extend(self.of_requests());
         families.extend(self.of_transactions(&metrics));
         families.extend(self.of_revivals(&metrics));
         families.extend(self.of_times(&metrics));
-        families.extend(self.of_store());
-        families.extend(self.of_object_store());
-        families.extend(self.of_losses(&metrics));
+        families.extend(self.of_store(status));
+        families.extend(self.of_object_store(status));
+        families.extend(self.of_losses(&metrics, status));
         match &self.group {
             Some(group) => families.extend(self.of_group(&group.status())),
-            None => families.extend(self.of_replication()),
+            None => families.extend(self.of_replication(status)),
         }
         families.extend(of_ports(&self.ports));
         let (registered, known) = self.reached.counts();
@@ -243,12 +245,13 @@ impl BrokerMetricsSource {
         [cluster, node_type, node_id, ("storage_type", "local"), ("storage_medium", "disk")]
     }
 
-    fn of_tables(&self, metrics: &BrokerMetrics) -> Vec<MetricFamily> {
+    fn of_tables(&self, metrics: &BrokerMetrics, status: &BrokerStatus) -> Vec<MetricFamily> {
         let node = self.node();
         vec![
             MetricFamily::of(metric::COMMITS_DROPPED).with(node, metrics.commits_dropped),
             MetricFamily::of(metric::SEND_LATENCY).with(node, metrics.send_latency_ms),
-            MetricFamily::of(metric::BROKER_PERMISSION).with(node, i64::from(metrics.permission)),
+            MetricFamily::of(metric::BROKER_PERMISSION)
+                .with(node, status.permission.map_or(0, i64::from)),
             MetricFamily::of(metric::TOPIC_NUMBER).with(node, metrics.topics),
             MetricFamily::of(metric::CONSUMER_GROUP_NUMBER).with(node, metrics.groups),
             MetricFamily::of(metric::PARKED_PULLS).with(node, metrics.parked_pulls),
@@ -257,7 +260,7 @@ impl BrokerMetricsSource {
     }
 
     /// Only a master reports the faults of groups, so that each fault counts once.
-    fn of_conditions(&self) -> [MetricFamily; 7] {
+    fn of_conditions(&self, status: &BrokerStatus) -> [MetricFamily; 7] {
         let node @ [cluster, node_type, node_id] = self.node();
         let is_master = self.broker.is_master();
         let mut stuck = MetricFamily::of(metric::STUCK_QUEUES);
@@ -288,19 +291,22 @@ impl BrokerMetricsSource {
         let role = MetricFamily::of(metric::BROKER_IS_MASTER)
             .with([cluster, node_type, node_id, ("address", &self.address)], u32::from(is_master));
         let rules = MetricFamily::of(metric::ACCESS_RULES_NOT_ENFORCED)
-            .with(node, self.broker.rules_not_enforced());
+            .with(node, status.rules_not_enforced);
         let mut held = MetricFamily::of(metric::MESSAGES_HELD);
         for reason in HoldReason::ALL {
-            let count = self.broker.held_messages(reason).unwrap_or(0);
+            let count = match reason {
+                HoldReason::Slave => status.held_for_slave,
+                HoldReason::Pause => status.held_for_pause.unwrap_or(0),
+            };
             held.add([cluster, node_type, node_id, ("reason", reason.name())], count);
         }
-        let is_paused = self.broker.held_from(HoldReason::Pause).is_some();
+        let is_paused = status.held_for_pause.is_some();
         let paused = MetricFamily::of(metric::CONSUMERS_PAUSED).with(node, u32::from(is_paused));
         [role, stuck, faults, dead_letters, rules, held, paused]
     }
 
     /// Failed sends, deleted unread messages, and transactions that were given up.
-    fn of_losses(&self, metrics: &BrokerMetrics) -> [MetricFamily; 8] {
+    fn of_losses(&self, metrics: &BrokerMetrics, status: &BrokerStatus) -> [MetricFamily; 8] {
         let node @ [cluster, node_type, node_id] = self.node();
         let mut failed = MetricFamily::of(metric::SENDS_FAILED);
         for &(reason, count) in &metrics.sends_failed {
@@ -311,7 +317,7 @@ impl BrokerMetricsSource {
             let (group, topic) = (("consumer_group", &**group), ("topic", &*loss.topic));
             lost.add([cluster, node_type, node_id, group, topic], loss.messages);
         }
-        let retention = &metrics.retention;
+        let retention = status.retention.clone().unwrap_or_default();
         let mut first_loss = MetricFamily::of(metric::UNREAD_LOSS_IN_SECONDS);
         if let Some(first) = &retention.first_loss {
             let (group, topic) = (("consumer_group", &*first.group), ("topic", &*first.topic));
@@ -544,7 +550,7 @@ impl BrokerMetricsSource {
         ]
     }
 
-    fn of_replication(&self) -> Vec<MetricFamily> {
+    fn of_replication(&self, status: &BrokerStatus) -> Vec<MetricFamily> {
         let node = self.node();
         let [cluster, node_type, node_id] = node;
         if let Some(link) = self.broker.link_to_master() {
@@ -569,19 +575,18 @@ impl BrokerMetricsSource {
         vec![
             MetricFamily::of(metric::REPLICATION_SLAVES).with(node, slaves.len()),
             MetricFamily::of(metric::REPLICATION_SLAVES_IN_SYNC).with(node, in_sync),
-            MetricFamily::of(metric::REPLICATION_SLAVES_NEEDED)
-                .with(node, self.broker.slaves_needed()),
+            MetricFamily::of(metric::REPLICATION_SLAVES_NEEDED).with(node, status.slaves_needed),
             MetricFamily::of(metric::REPLICATION_DIVERGED).with(node, diverged.len()),
             behind,
             lag,
         ]
     }
 
-    fn of_store(&self) -> Vec<MetricFamily> {
+    fn of_store(&self, status: &BrokerStatus) -> Vec<MetricFamily> {
         let (node, labels, store) = (self.node(), self.storage(), &self.store);
         // Read the smaller offsets first, so that appends meanwhile do not make them larger than
         // the end.
-        let (min, dispatched) = (store.min_physical_offset().0, store.dispatched().0);
+        let min = store.min_physical_offset().0;
         let (flushed, appended) = (store.flushed_offset().0, store.appended().0);
         let usage = store.disk_use();
         let mut families = vec![
@@ -589,12 +594,12 @@ impl BrokerMetricsSource {
             MetricFamily::of(metric::STORAGE_FLUSH_BEHIND_BYTES)
                 .with(labels, appended.saturating_sub(flushed)),
             MetricFamily::of(metric::STORAGE_DISPATCH_BEHIND_BYTES)
-                .with(labels, appended.saturating_sub(dispatched)),
+                .with(labels, status.dispatch_lag_bytes.unwrap_or(0)),
             MetricFamily::of(metric::STORAGE_APPENDED_BYTES).with(node, appended),
             MetricFamily::of(metric::STORAGE_OPEN_FILES).with(node, store.open_files()),
-            MetricFamily::of(metric::STORAGE_DAMAGED).with(node, store.log_health().damaged),
+            MetricFamily::of(metric::STORAGE_DAMAGED).with(node, status.log_damaged.unwrap_or(0)),
             MetricFamily::of(metric::STORAGE_HEALED_BYTES)
-                .with(node, store.log_health().healed_bytes),
+                .with(node, status.log_healed_bytes.unwrap_or(0)),
             MetricFamily::of(metric::STORAGE_FAILED)
                 .with(node, u32::from(store.failure().is_some())),
             MetricFamily::of(metric::DISK_FULL).with(node, u32::from(usage.full.is_some())),
@@ -614,10 +619,10 @@ impl BrokerMetricsSource {
     }
 
     /// Empty if the broker has no object store.
-    fn of_object_store(&self) -> Vec<MetricFamily> {
-        let Some(state) = self.broker.tiered_state() else { return Vec::new() };
+    fn of_object_store(&self, status: &BrokerStatus) -> Vec<MetricFamily> {
+        let Some(state) = &status.tiered else { return Vec::new() };
         let node @ [cluster, node_type, node_id] = self.node();
-        let (counts, seconds) = (state.requests, |ms: u64| ms as f64 / 1000.0);
+        let (counts, seconds) = (&state.requests, |ms: u64| ms as f64 / 1000.0);
         let labels = |operation| [cluster, node_type, node_id, ("operation", operation)];
         let mut families = vec![
             MetricFamily::of(metric::OBJECT_STORE_REQUESTS)

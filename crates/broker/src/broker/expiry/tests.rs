@@ -317,7 +317,8 @@ fn each_failed_send_is_counted_once_by_its_reason() {
         counts.retain(|(_, count)| *count > 0);
         assert_eq!(counts, [(reason.name(), 1)], "{answer:?}");
         let info = json::from_slice::<KvTable>(&test.request(&GetBrokerRuntimeInfo {}).body);
-        assert!(info.expect("a table").table[names::FAILED_SENDS_KEY].contains(reason.name()));
+        let status = skua_protocol::body::BrokerStatus::from_table(&info.expect("a table").table);
+        assert!(status.failed_sends.contains_key(reason.name()));
     }
 }
 

@@ -7,7 +7,6 @@ use skua_protocol::ResponseCode::{
     FlushSlaveTimeout, PollingTimeout, PullNotFound, PullRetryImmediately, ServiceNotAvailable,
     SlaveNotAvailable, Success,
 };
-use skua_protocol::names::{HELD_FOR_PAUSE_KEY, HELD_FOR_SLAVE_KEY};
 use skua_sim::scenario::{Server, message, pull, request, scenario};
 
 use super::TOPIC;
@@ -83,7 +82,10 @@ fn messages_that_wait_for_a_missing_or_silent_slave_count() {
                 ask(&master, Code::PeekMessage, "maxMsgNums=1").code,
                 ServiceNotAvailable as i32
             );
-            assert_eq!(master.table(Code::GetBrokerRuntimeInfo)["table"][HELD_FOR_SLAVE_KEY], "2");
+            assert_eq!(
+                master.table(Code::GetBrokerRuntimeInfo)["table"]["messagesHeldForSlave"],
+                "2"
+            );
             master.wait_logged(&HoldReason::Slave.to_string());
             if status == SlaveNotAvailable {
                 slave.start()
@@ -92,7 +94,7 @@ fn messages_that_wait_for_a_missing_or_silent_slave_count() {
             }
             sim.until("the messages", || master.bodies(TOPIC).len() == 5);
             assert!(
-                master.table(Code::GetBrokerRuntimeInfo)["table"][HELD_FOR_SLAVE_KEY].is_null()
+                master.table(Code::GetBrokerRuntimeInfo)["table"]["messagesHeldForSlave"].is_null()
             );
         });
     }
@@ -160,7 +162,7 @@ fn messages_that_wait_for_the_end_of_a_pause_count() {
         assert_not_absent(&broker, 3, 5);
         assert_no_offset_by_time(&broker);
         assert_eq!(broker.max_offset(TOPIC), None);
-        assert_eq!(broker.table(Code::GetBrokerRuntimeInfo)["table"][HELD_FOR_PAUSE_KEY], "2");
+        assert_eq!(broker.table(Code::GetBrokerRuntimeInfo)["table"]["messagesHeldForPause"], "2");
         assert!(broker.is_ready());
         broker.wait_logged("holds messages back");
         sim.until("the end of the pause", || broker.bodies(TOPIC).len() == 5);
