@@ -70,6 +70,11 @@ impl<'a> Deletion<'a> {
         Ok(deletion)
     }
 
+    /// Repeats the checks of the masters and the name servers.
+    pub async fn check_again(&self) -> Result<(), AdminError> {
+        Self::at_brokers(self.cluster, &self.brokers).await.map(drop)
+    }
+
     fn has_cluster(&self, name: &str) -> bool {
         self.brokers.iter().any(|it| it.cluster == name)
     }

@@ -119,12 +119,12 @@ impl RegisteredBrokers {
     }
 
     /// The brokers of the selection. Without one, these are the clusters that the `placements` of a
-    /// file name. The second value is a broker name of the selection that is gone.
+    /// file name. The second value has the broker names of the selection that are gone.
     fn select(
         &self,
         selection: &BrokerSelection,
         placements: &[&Placement],
-    ) -> Result<(Vec<BrokerData>, Option<&String>), AdminError> {
+    ) -> Result<(Vec<BrokerData>, BTreeSet<String>), AdminError> {
         let cluster = selection.cluster.clone().map_or(Placement::Everywhere, Placement::Cluster);
         let chosen = match &selection.broker[..] {
             [] => cluster.clone(),
@@ -145,19 +145,20 @@ impl RegisteredBrokers {
             let named = self.clusters_of(placements);
             brokers.retain(|broker| named.contains(&broker.cluster));
         }
-        let gone = self.lost.iter().find(|LostBroker { broker_name: name, cluster, .. }| {
+        let gone = self.lost.iter().filter(|LostBroker { broker_name: name, cluster, .. }| {
             let is_chosen = match &chosen {
                 Placement::Brokers(names) => names.contains(name),
                 _ => cluster.is_empty() || brokers.iter().any(|it| it.cluster == *cluster),
             };
             is_chosen && self.registered.iter().all(|it| it.broker_name != *name)
         });
-        Ok((brokers, gone.map(|lost| &lost.broker_name)))
+        let gone = gone.map(|lost| lost.broker_name.clone()).collect();
+        Ok((brokers, gone))
     }
 }
 
-fn refuse_gone(name: Option<&String>) -> Result<(), AdminError> {
-    let Some(name) = name else { return Ok(()) };
+fn refuse_gone(names: &BTreeSet<String>) -> Result<(), AdminError> {
+    let Some(name) = names.first() else { return Ok(()) };
     Err(AdminError::other(format!(
         "the broker {name} is gone. Start it, or choose the others with --broker, or run `skua \
          cluster forget {name}` if it will not return"
@@ -215,7 +216,7 @@ fn write_passwords(users: &mut ManifestEntries<UserSpec>, folder: &Path) -> Resu
 pub(super) async fn export(tool: &CliContext, args: &ExportArgs) -> Result<(), AdminError> {
     let (brokers, kinds) = (RegisteredBrokers::read(tool).await?, &args.selection.only);
     let (chosen, gone) = brokers.select(&args.selection, &[&Placement::Everywhere])?;
-    refuse_gone(gone)?;
+    refuse_gone(&gone)?;
     let mut state = ClusterState::read(&tool.cluster, &chosen, &brokers.registered, kinds).await?;
     if args.passwords.is_none() {
         let members = state.brokers.iter_mut().flat_map(|broker| &mut broker.members);
@@ -314,7 +315,7 @@ impl ApplyArgs {
         &self,
         manifest: &Manifest,
         brokers: &RegisteredBrokers,
-    ) -> Result<Vec<BrokerData>, AdminError> {
+    ) -> Result<(Vec<BrokerData>, BTreeSet<String>), AdminError> {
         let placements = manifest.placements();
         for (placement, line) in &placements {
             brokers.check(placement).map_err(|failure| self.mistake(*line, failure.plain()))?;
@@ -331,7 +332,7 @@ impl ApplyArgs {
         let (chosen, gone) = brokers.select(&self.selection, &placements)?;
         // A broker that is gone must not delay the removal of a right at the others.
         if manifest.kinds() != [ResourceKind::Users] || chosen.is_empty() {
-            refuse_gone(gone)?;
+            refuse_gone(&gone)?;
         }
         if self.prune && self.selection.cluster.is_none() && brokers.clusters().len() > 1 {
             placements.retain(|it| **it != Placement::Everywhere);
@@ -344,7 +345,7 @@ impl ApplyArgs {
                 )));
             }
         }
-        Ok(chosen)
+        Ok((chosen, gone))
     }
 }
 
@@ -376,7 +377,7 @@ fn effect(plan: &ApplyPlan<'_>, warnings: &[String]) -> String {
 pub(super) async fn apply(tool: &CliContext, args: &ApplyArgs) -> Result<(), AdminError> {
     let (cluster, manifest) = (&tool.cluster, args.read()?);
     let brokers = RegisteredBrokers::read(tool).await.map_err(AdminError::unchanged)?;
-    let (chosen, kinds) =
+    let ((chosen, gone), kinds) =
         (args.brokers_for(&manifest, &brokers).map_err(AdminError::unchanged)?, manifest.kinds());
     let read = async || ClusterState::read(cluster, &chosen, &brokers.registered, &kinds).await;
     let state = read().await.map_err(AdminError::unchanged)?;
@@ -384,17 +385,16 @@ pub(super) async fn apply(tool: &CliContext, args: &ApplyArgs) -> Result<(), Adm
         .await
         .map_err(AdminError::unchanged)?;
     for lost in brokers.lost.iter().filter(|_| kinds.contains(&ResourceKind::Users)) {
-        let is_gone = brokers.registered.iter().all(|it| it.broker_name != lost.broker_name);
-        let is_chosen = |it: &BrokerData| {
-            it.broker_name == lost.broker_name || is_gone && it.cluster == lost.cluster
-        };
-        if chosen.iter().any(is_chosen) {
+        if chosen.iter().any(|broker| broker.broker_name == lost.broker_name) {
             let text = format!(
                 "the member at {} is gone. Apply the file again when it is back.",
                 lost.address
             );
             plan.warnings.add_at(&lost.broker_name, text);
         }
+    }
+    for name in &gone {
+        plan.warnings.add_at(name, "the broker is gone. Apply the file again when it is back.");
     }
     let (mut warnings, mut refusals) = (plan.warnings.lines(), plan.refusals.lines());
     let risks = plan.risks.lines();
@@ -425,6 +425,10 @@ pub(super) async fn apply(tool: &CliContext, args: &ApplyArgs) -> Result<(), Adm
         if deletes { ConfirmationKind::Name("delete") } else { ConfirmationKind::Yes },
     )?;
     if goes {
+        // A server may have gone while the question was open.
+        if let Some(deletion) = &plan.deletion {
+            deletion.check_again().await?;
+        }
         let mut executor = PlanExecutor::new(cluster);
         let mut result = executor.run(plan, &state).await;
         if result.is_ok() {

@@ -1,7 +1,7 @@
 //! Every kind of finding, declared once. The doctor, the console, the metrics and the table in
 //! `docs/help/doctor.md` take their codes, levels and words from here.
 //!
-//! Each text is English, then Chinese. [`super::template`] explains the braces and brackets. Several
+//! Each text is English, then Chinese. `template` explains the braces and brackets. Several
 //! kinds share a code if they are one problem with different remedies.
 
 use super::Severity::{self, Critical, Note, Warning};

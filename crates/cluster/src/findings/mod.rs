@@ -1,7 +1,7 @@
 //! The problems of a cluster. [`examine`] computes them from one [`ClusterSnapshot`], without sockets or
 //! clocks, and every tool shows its result.
 //!
-//! The [`catalogue`] has the words of each kind of finding, and [`rules`] have its condition.
+//! The [`catalogue`] has the words of each kind of finding, and `rules` have its condition.
 
 pub mod catalogue;
 mod rules;
@@ -376,7 +376,7 @@ pub fn is_partial(findings: &[Finding]) -> bool {
     findings.iter().flat_map(Finding::all).any(Finding::is_about_unknown)
 }
 
-/// Builds the findings of [`rules`].
+/// Builds the findings of `rules`.
 impl Finding {
     fn with(&mut self, name: &'static str, value: impl Into<Option<TemplateValue>>) -> &mut Self {
         self.values.extend(value.into().map(|value| (name, value)));

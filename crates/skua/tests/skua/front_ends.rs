@@ -55,6 +55,12 @@ impl Operator {
         self.run(&format!("{kind} create {name}{option}"), "secret").expect("it is new");
     }
 
+    /// Whether all running brokers have the topic or the group.
+    fn is_whole(&self, kind: &str) -> bool {
+        let created = self.run(&format!("{kind} create {NAME} --if-not-exists"), "");
+        created.expect("all brokers answer").contains("Nothing was changed")
+    }
+
     fn has(&self, kind: &str) -> bool {
         self.run(&format!("{kind} list"), "").expect("a list").contains(NAME)
     }
@@ -89,6 +95,7 @@ impl Operator {
                     body.to_string().len()
                 );
                 let (status, _, answer) = http(self.console_port, &request).expect("an answer");
+                assert!([200, 422].contains(&status), "{status}: {answer}");
                 if status == 200 { Ok(answer) } else { Err(answer) }
             }
         }
@@ -115,7 +122,7 @@ impl Operator {
             let is_refused =
                 |text: &String| text.contains("nothing was changed") && text.contains(advice);
             assert!(done.as_ref().is_err_and(is_refused), "{front_end:?}, {kind}: {done:?}");
-            assert!(self.has(kind), "{front_end:?} has deleted the {kind}");
+            assert!(self.is_whole(kind), "{front_end:?} has deleted the {kind}");
         }
         self.assert_each_deletes("user");
     }

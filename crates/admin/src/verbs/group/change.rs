@@ -102,6 +102,7 @@ pub(super) async fn create(tool: &CliContext, args: &CreateGroupArgs) -> Result<
 pub(super) async fn alter(tool: &CliContext, args: &AlterGroupArgs) -> Result<(), AdminError> {
     let (name, brokers) = (&args.group, tool.brokers_of(&args.cluster).await?);
     tool.group_config(&brokers, name).await?;
+    tool.require_complete()?;
     let change = GroupChange::prepare(&tool.cluster, &brokers, name).await;
     let change = change.map_err(AdminError::unchanged)?;
     let (mut rows, mut harm) = (Vec::new(), Vec::new());

@@ -229,7 +229,7 @@ async fn answer(
             let status = match failure {
                 _ if failure.is_denied() => StatusCode::FORBIDDEN,
                 AdminError::Usage(_) | AdminError::BadValue { .. } => StatusCode::BAD_REQUEST,
-                AdminError::Refused { .. } | AdminError::Other(_) => {
+                AdminError::Refused { .. } | AdminError::Other(_) | AdminError::Unchanged(_) => {
                     StatusCode::UNPROCESSABLE_ENTITY
                 }
                 _ => StatusCode::BAD_GATEWAY,
