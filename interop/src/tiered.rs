@@ -6,7 +6,6 @@ use std::process::Output;
 use std::time::Duration;
 
 use skua_protocol::body::TieredState;
-use skua_protocol::names::TIERED_STATE_KEY;
 
 use crate::{Broker, Kind, Process, RawClient, Scene, Tuning, ports, s3, skua, wait_until};
 
@@ -58,7 +57,7 @@ pub fn refused_start(scene: &Scene, url: &str, variables: &[(&str, &str)]) -> St
 }
 
 pub fn state(client: &RawClient) -> TieredState {
-    serde_json::from_str(&client.runtime_info(TIERED_STATE_KEY)).expect("the JSON of a TieredState")
+    serde_json::from_str(&client.runtime_info("tieredState")).expect("the JSON of a TieredState")
 }
 
 /// Waits until the object store has the whole log.
