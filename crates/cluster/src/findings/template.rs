@@ -12,7 +12,7 @@ use crate::time;
 /// Longest list of names in a sentence.
 const LISTED_NAMES_MAX: usize = 5;
 
-/// The index of a language in a [`LocalizedText`](super::catalogue::LocalizedText).
+/// The index of a language in a `LocalizedText`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Language {
     English,
