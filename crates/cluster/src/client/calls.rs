@@ -71,7 +71,7 @@ impl ClusterClient {
         self.broker_json(addr, &GetAllProducerInfo {}).await
     }
 
-    /// What a consumer says about itself. The broker asks it, and some kinds of clients never answer.
+    /// Returns the state of a consumer. The broker asks that client, and some kinds of clients never answer.
     pub async fn running_info(
         &self,
         addr: &str,

@@ -1,4 +1,4 @@
-//! What all tools know of a broker: its software, its state, and the tables of a master.
+//! All tools use this model of a broker. It has the software, the state, and the tables of a master.
 
 mod master;
 mod software;
