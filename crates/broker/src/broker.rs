@@ -65,7 +65,7 @@ use crate::role::{RoleState, role_at_start};
 use crate::runtime::BrokerRuntime;
 use crate::settings::LiveSettings;
 use crate::sql92::bloom::BloomFilter;
-use crate::sql92::consumer_filters;
+use crate::sql92::consumer_filters::{self, ConsumerFilters};
 use crate::stats::BrokerCounters;
 use crate::suspended::SuspendedRequests;
 use crate::tables::MetadataTables;
@@ -143,6 +143,7 @@ impl Broker {
             process_id,
             salt,
         } = options;
+        let budget = runtime.memory();
         let broken = crate::files::CorruptConfigFiles::default();
         let file = |name| {
             let is_logged = options::REPLICATED_TABLE_FILES.contains(&name) && !takes_files;
@@ -157,8 +158,9 @@ impl Broker {
             UserCipher::of(&settings),
         )?;
         users.add_configured(&settings.auth)?;
+        let log_end = store.appended();
         let tables =
-            MetadataTables::open(&settings, trace_topic, users, file, store.appended(), now)?;
+            MetadataTables::open(&settings, budget, trace_topic, users, file, log_end, now)?;
         if takes_files {
             tables.load_large_files()?;
             tables.take_files(&store);
@@ -171,7 +173,7 @@ impl Broker {
             broker.expect_consumer_num_use_filter,
         )?;
         let filters = Arc::new(FilterRegistry::open(
-            bloom,
+            ConsumerFilters::new(bloom, budget),
             file(consumer_filters::CONSUMER_FILTER_FILE),
             now,
         )?);
@@ -193,7 +195,7 @@ impl Broker {
         // Check points may wait in queues of an earlier, greater `reviveQueueNum`.
         let revive_queues = u32::try_from(broker.revive_queue_num).unwrap_or(1);
         let revive_queues = revive_queues.max(queues_of(&revive_topic));
-        let pop = PopState::new(revive_topic, revive_queues);
+        let pop = PopState::new(revive_topic, revive_queues, budget);
 
         let users = &tables.users;
         let authorizer = users::authorizer_rules(&settings, &users.acl_table().load(), address)?;
@@ -247,12 +249,12 @@ impl Broker {
             replica_reads: ReplicaReads::default(),
             cold_data: Mutex::default(),
             limits: RateLimits::default(),
-            consumers: ConsumerRegistry::new(expire_after_ms),
+            consumers: ConsumerRegistry::new(expire_after_ms, budget),
             stuck_queues: stuck::StuckQueues::default(),
             refusals: RefusalLog::default(),
             held_report: NextHeldReport::default(),
-            pulled_subscriptions: PulledSubscriptions::default(),
-            producers: ProducerRegistry::new(expire_after_ms),
+            pulled_subscriptions: PulledSubscriptions::new(budget),
+            producers: ProducerRegistry::new(expire_after_ms, budget),
             delay,
             pop,
             lite: LiteTopicState::new(now),

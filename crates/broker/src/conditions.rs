@@ -57,6 +57,8 @@ impl Broker {
             offset_table_percent: Some(self.tables.offsets.percent_taken()).filter(|it| *it >= 50),
             certificate_end: self.runtime.certificate_end().map(|end| end.0),
             rules_not_enforced: self.rules_not_enforced(),
+            failed_deletions: self.deletions.failed().filter(|_| self.is_master()),
+            tables_percent: Some(self.tables.quota.percent_taken(store)).filter(|it| *it >= 50),
             undeleted_topics: self.tables.unemptied.len(),
             ..BrokerStatus::default()
         }

@@ -17,6 +17,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use skua_protocol::body::{ConsumerOffsets as File, DataVersion, ReadAnswer};
+use skua_protocol::memory::MemoryBudget;
 use skua_protocol::names::split_topic_and_group;
 use skua_protocol::quota::QuotaPermit;
 use skua_protocol::service::ConnectionId;
@@ -256,7 +257,7 @@ pub(crate) struct ConsumerOffsets {
 }
 
 impl ConsumerOffsets {
-    pub(crate) fn new(version_step: u64, now: Millis) -> Self {
+    pub(crate) fn new(version_step: u64, budget: MemoryBudget, now: Millis) -> Self {
         Self {
             shards: (0..SHARD_COUNT).map(|_| Mutex::default()).collect(),
             topics_by_group: Mutex::default(),
@@ -269,7 +270,7 @@ impl ConsumerOffsets {
             local_search: Mutex::default(),
             light: AtomicBool::new(false),
             journal: OffsetChangeTracker::default(),
-            room: OffsetTableQuota::default(),
+            room: OffsetTableQuota::new(budget),
         }
     }
 

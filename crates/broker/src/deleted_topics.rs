@@ -182,14 +182,17 @@ impl DeletedTopics {
         self.missed.load().position_of(topic) > 0
     }
 
-    /// Saves the table if the file lacks a change. Forgets the deletions before `log_begin` then, because
-    /// the log has none of their messages.
-    pub(crate) fn export(&self, log_begin: PhysicalOffset) -> Result<(), SaveError> {
-        self.file.export(|| {
-            let mut deletions = lock(&self.deletions);
-            deletions.retain(|_, position| *position >= log_begin.0);
-            json::to_vec(&*deletions)
-        })
+    /// Forgets the deletions before `log_begin`, because the log has none of their messages. Returns
+    /// their topics.
+    pub(crate) fn expire(&self, log_begin: PhysicalOffset) -> Vec<String> {
+        let mut deletions = lock(&self.deletions);
+        let expired = deletions.extract_if(.., |_, position| *position < log_begin.0);
+        expired.map(|(topic, _)| topic).collect()
+    }
+
+    /// See [`ConfigFile::export`].
+    pub(crate) fn export(&self) -> Result<(), SaveError> {
+        self.file.export(|| json::to_vec(&*lock(&self.deletions)))
     }
 }
 
@@ -260,7 +263,7 @@ mod tests {
             DeletedTopics::open(ConfigFile::new(files, DELETED_TOPICS_FILE), PhysicalOffset(0));
         let table = table.expect("there is no file");
         table.add(&[("topic1", 10)]);
-        table.export(PhysicalOffset(10)).expect("saved");
+        assert!(table.expire(PhysicalOffset(10)).is_empty());
         table.note_announced(deleted(1), 10);
         assert!(!table.is_missed("topic1"));
     }

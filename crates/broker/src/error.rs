@@ -30,6 +30,7 @@ use crate::pop::INVISIBLE_MS_MAX;
 use crate::pop::receipt::ReceiptError;
 use crate::sql92::consumer_filters::FilterRegisterError;
 use crate::static_topics::MappingError;
+use crate::tables::quota::TableQuotaError;
 use crate::topic_table::{Topic, UpdateError};
 use crate::transaction::TransactionError;
 use crate::users::UserChangeError;
@@ -286,6 +287,8 @@ pub(crate) enum RequestError {
     PullRateLimited(LimitExceeded),
     #[error("[OVERLOAD]system busy, {flow}: {0}", flow = FLOW_CONTROL_REMARK)]
     OffsetsFull(#[from] OffsetTableFull),
+    #[error(transparent)]
+    Table(#[from] TableQuotaError),
     #[error("{topic}-{queue} does not exit in request process of current broker {broker}")]
     NotLeader { topic: String, queue: i32, broker: String },
     #[error("the offsets of logical queue {0} are not known yet")]
@@ -477,6 +480,7 @@ impl From<UserChangeError> for RequestError {
     fn from(error: UserChangeError) -> Self {
         match error {
             UserChangeError::AclTable(error) => Self::Users(error),
+            UserChangeError::Table(error) => Self::Table(error),
             UserChangeError::Save(error) => Self::Save(error),
             UserChangeError::TooLong { len } => Self::UsersTooLong { len },
             UserChangeError::OtherKey => Self::Other(error.to_string()),

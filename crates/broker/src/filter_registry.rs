@@ -12,7 +12,7 @@ use skua_protocol::{Millis, json};
 use crate::clock::WakeupTime;
 use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::sql92::CompiledFilter;
-use crate::sql92::bloom::{BloomFilter, GroupBitMapFilter};
+use crate::sql92::bloom::GroupBitMapFilter;
 use crate::sql92::consumer_filters::{ConsumerFilters, FilterRegisterError};
 
 /// How often changed filters are written and old ones removed.
@@ -39,11 +39,10 @@ pub(crate) struct FilterLookup {
 
 impl FilterRegistry {
     pub(crate) fn open(
-        bloom: BloomFilter,
+        mut table: ConsumerFilters,
         file: ConfigFile,
         now: Millis,
     ) -> Result<Self, LoadError> {
-        let mut table = ConsumerFilters::new(bloom);
         if let Some(loaded) = file.load(json::from_trusted)? {
             table.load(loaded, now);
         }

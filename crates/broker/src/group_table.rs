@@ -17,6 +17,7 @@ use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::table_change::{
     CONFIGS_PER_RECORD_MAX, DirtyKeys, ForbiddenTable, MetadataRecord, ReplicatedTable,
 };
+use crate::tables::quota::{TableEntry, TableQuotaError, TableWriter};
 use crate::topic_table::attributes::{self, AttributeError, GROUP_ATTRIBUTES};
 
 /// The most bytes of the name of a light queue's group. Such a group exists without being created, but
@@ -68,6 +69,8 @@ pub(crate) enum GroupError {
     TooLong(usize),
     #[error(transparent)]
     Attribute(#[from] AttributeError),
+    #[error(transparent)]
+    Table(#[from] TableQuotaError),
 }
 
 impl GroupTable {
@@ -157,13 +160,11 @@ impl GroupTable {
         &self,
         group: &str,
         auto: AutoCreateGroups,
+        by: &TableWriter<'_>,
         now: Millis,
-    ) -> Option<Arc<SubscriptionGroupConfig>> {
-        if let Some(there) = self.get(group) {
-            return Some(there);
-        }
-        self.make(std::iter::once(group), auto, now).ok()?;
-        self.get(group)
+    ) -> Result<Option<Arc<SubscriptionGroupConfig>>, GroupError> {
+        self.make(std::iter::once(group), auto, by, now)?;
+        Ok(self.get(group))
     }
 
     /// Creates the missing groups whose first use may create them, with one write.
@@ -171,6 +172,7 @@ impl GroupTable {
         &self,
         groups: impl Iterator<Item = &'a str>,
         auto: AutoCreateGroups,
+        by: &TableWriter<'_>,
         now: Millis,
     ) -> Result<(), GroupError> {
         let missing: BTreeSet<&str> = groups.filter(|g| self.would_create(g, auto)).collect();
@@ -181,9 +183,10 @@ impl GroupTable {
             return Ok(());
         }
         let mut version = lock(&self.version);
-        for group in missing {
-            let make = || SubscriptionGroupConfig::new(group);
-            if self.groups.get_or_insert_with(group, make).1 {
+        let configs = Vec::from_iter(missing.iter().map(|it| SubscriptionGroupConfig::new(*it)));
+        by.admit(&Vec::from_iter(configs.iter().map(TableEntry::group)))?;
+        for (group, config) in missing.into_iter().zip(configs) {
+            if self.groups.get_or_insert_with(group, || config).1 {
                 tracing::info!(group, "subscription group created by its first use");
                 version.bump(now);
                 self.note(group);
@@ -197,6 +200,7 @@ impl GroupTable {
     pub(crate) fn update(
         &self,
         mut configs: Vec<SubscriptionGroupConfig>,
+        by: &TableWriter<'_>,
         now: Millis,
     ) -> Result<(), GroupError> {
         for config in &mut configs {
@@ -211,7 +215,9 @@ impl GroupTable {
             }
         }
         let mut version = lock(&self.version);
-        for config in configs.into_iter().filter(|config| !self.is_light(&config.group_name)) {
+        configs.retain(|config| !self.is_light(&config.group_name));
+        by.admit(&Vec::from_iter(configs.iter().map(TableEntry::group)))?;
+        for config in configs {
             tracing::info!(group = %config.group_name, config = %String::from_utf8_lossy(&skua_protocol::json::to_vec(&config)), "subscription group changed");
             let name = config.group_name.clone();
             self.groups.insert(&name, Arc::new(config));
@@ -261,7 +267,14 @@ impl GroupTable {
     }
 
     /// Allows or forbids a group to read a topic.
-    pub(crate) fn set_readable(&self, group: &str, topic: &str, readable: bool, now: Millis) {
+    pub(crate) fn set_readable(
+        &self,
+        group: &str,
+        topic: &str,
+        readable: bool,
+        by: &TableWriter<'_>,
+        now: Millis,
+    ) -> Result<(), GroupError> {
         let mut version = lock(&self.version);
         let mut topics = self.forbidden.get(group).map(Arc::unwrap_or_clone).unwrap_or_default();
         if readable {
@@ -269,6 +282,7 @@ impl GroupTable {
         } else {
             topics.insert(topic.to_owned(), FORBID_READ_BIT);
         }
+        by.admit(&[TableEntry::forbidden(group, topics.keys())])?;
         if topics.is_empty() {
             self.forbidden.remove(group);
         } else {
@@ -277,6 +291,7 @@ impl GroupTable {
         version.bump(now);
         self.note(group);
         self.file.note_change();
+        Ok(())
     }
 
     fn note(&self, group: &str) {
@@ -427,10 +442,17 @@ mod tests {
     fn groups_come_into_being_by_use_only_where_allowed() {
         let files = memory_files();
         let table = open(&files);
-        assert!(table.find("g", SYSTEMS, Millis(1)).is_none());
-        assert!(table.find("CID_RMQ_SYS_X", SYSTEMS, Millis(1)).is_some());
-        assert!(table.find("bad name", ALL, Millis(1)).is_none());
-        assert!(table.find("g", ALL, Millis(1)).is_some());
+        assert!(table.find("g", SYSTEMS, &TableWriter::BROKER, Millis(1)).expect("room").is_none());
+        assert!(
+            table
+                .find("CID_RMQ_SYS_X", SYSTEMS, &TableWriter::BROKER, Millis(1))
+                .expect("room")
+                .is_some()
+        );
+        assert!(
+            table.find("bad name", ALL, &TableWriter::BROKER, Millis(1)).expect("room").is_none()
+        );
+        assert!(table.find("g", ALL, &TableWriter::BROKER, Millis(1)).expect("room").is_some());
         table.export().expect("memory");
         assert!(open(&files).contains("g"));
     }
@@ -439,12 +461,12 @@ mod tests {
     fn forbidden_topics_are_kept_per_group() {
         let files = memory_files();
         let table = open(&files);
-        table.set_readable("g", "t", false, Millis(1));
+        table.set_readable("g", "t", false, &TableWriter::BROKER, Millis(1));
         assert!(!table.may_read("g", "t"));
         assert!(table.may_read("g", "u"));
         table.export().expect("memory");
         assert!(!open(&files).may_read("g", "t"));
-        table.set_readable("g", "t", true, Millis(1));
+        table.set_readable("g", "t", true, &TableWriter::BROKER, Millis(1));
         assert!(table.may_read("g", "t"));
     }
 
@@ -452,7 +474,7 @@ mod tests {
     fn a_list_with_one_bad_group_changes_nothing() {
         let table = open(&memory_files());
         let configs = vec![SubscriptionGroupConfig::new("g"), SubscriptionGroupConfig::new("")];
-        assert!(table.update(configs, Millis(0)).is_err());
+        assert!(table.update(configs, &TableWriter::BROKER, Millis(0)).is_err());
         assert!(!table.contains("g"));
     }
 }

@@ -12,19 +12,16 @@ use std::sync::Mutex;
 
 use skua_protocol::Millis;
 use skua_protocol::body::{DataVersion, MessageQueue};
-use skua_protocol::quota::{QuotaOwner, may_take};
 use skua_protocol::sync::lock;
 
-use crate::group_users::GroupUsers;
 use crate::table_change::{DirtyKeys, LOCKS_PER_RECORD_MAX, MetadataRecord, ReplicatedTable};
+use crate::tables::quota::{Table, TableEntry, TableQuotaError, TableWriter};
 
 /// A lock expires after this time without a renewal (Java:
 /// `rocketmq.broker.rebalance.lockMaxLiveTime`). Clients renew their locks every 20 s.
 const LOCK_TTL_MS: i64 = 60_000;
 /// How often expired locks are removed.
 const SWEEP_INTERVAL_MS: i64 = 60_000;
-/// Maximum number of locks of all groups, because clients may ask for queues that do not exist.
-const LOCKS_MAX: u64 = 1_000_000;
 /// Separates the parts of a lock's name in the log. No topic or group contains it.
 const LOCK_NAME_SEPARATOR: char = '\n';
 /// Longest name of a lock, and longest client id. Longer ones get no lock.
@@ -45,9 +42,6 @@ impl QueueLock {
 #[derive(Default)]
 struct LockTable {
     groups: HashMap<Box<str>, HashMap<MessageQueue, QueueLock>>,
-    /// The number of all locks.
-    len: usize,
-    users: GroupUsers,
     next_sweep: Option<Millis>,
     /// Locks with a new holder, for the group's log.
     journal: DirtyKeys,
@@ -94,25 +88,23 @@ impl LockTable {
     }
 
     fn insert(&mut self, group: &str, queue: MessageQueue, queue_lock: QueueLock) {
-        let before = self.groups.entry(group.into()).or_default().insert(queue, queue_lock);
-        self.len += usize::from(before.is_none());
+        self.groups.entry(group.into()).or_default().insert(queue, queue_lock);
     }
 
     fn remove(&mut self, group: &str, queue: &MessageQueue) {
         let Some(locks) = self.groups.get_mut(group) else { return };
-        self.len -= usize::from(locks.remove(queue).is_some());
+        locks.remove(queue);
         if locks.is_empty() {
             self.groups.remove(group);
         }
     }
 
     fn retain(&mut self, stays: impl Fn(&str, &MessageQueue, &QueueLock) -> bool) {
-        let Self { groups, len, journal, .. } = self;
+        let Self { groups, journal, .. } = self;
         groups.retain(|group, locks| {
             locks.retain(|queue, queue_lock| {
                 let stays = stays(group, queue, queue_lock);
                 if !stays {
-                    *len -= 1;
                     journal.note(&name(group, queue));
                 }
                 stays
@@ -135,27 +127,25 @@ impl LockTable {
 pub(crate) struct QueueLocks(Mutex<LockTable>);
 
 impl QueueLocks {
-    /// Takes or renews the locks that are free or held by `client`. Returns their queues.
+    /// Takes or renews the locks that are free or held by `client`. Returns their queues, and the reason if
+    /// the table had no room for another one.
     pub(crate) fn take(
         &self,
-        user: &QuotaOwner,
+        by: &TableWriter<'_>,
         group: &str,
         queues: Vec<MessageQueue>,
         client: &str,
         now: Millis,
-    ) -> Vec<MessageQueue> {
+    ) -> (Vec<MessageQueue>, Option<TableQuotaError>) {
         if group.len() > NAME_LEN_MAX {
-            return Vec::new();
+            return (Vec::new(), None);
         }
         let mut table = lock(&self.0);
-        let mut all = table.len as u64;
-        table.users.note(user, group, LOCKS_MAX, all + queues.len() as u64);
-        let mut own =
-            table.users.used_by(user, all, |group| table.groups.get(group).map_or(0, HashMap::len));
-        let mut taken = Vec::with_capacity(queues.len());
+        let (mut taken, mut refusal) = (Vec::with_capacity(queues.len()), None);
         for queue in queues {
             // The log has the locks.
-            if !fits(&name(group, &queue), client) {
+            let name = name(group, &queue);
+            if !fits(&name, client) {
                 continue;
             }
             let queue_lock = table.groups.get_mut(group).and_then(|locks| locks.get_mut(&queue));
@@ -165,12 +155,16 @@ impl QueueLocks {
                     tracing::debug!(group, ?queue, holder = %other.client, client, "queue is locked");
                     continue;
                 }
-                _ if !may_take(LOCKS_MAX, all, own) => continue,
                 _ => {
-                    (all, own) = (all + 1, own + 1);
+                    if let Err(error) =
+                        by.admit(&[TableEntry::new(Table::Locks, &name, client.len())])
+                    {
+                        refusal = Some(error);
+                        continue;
+                    }
                     let queue_lock = QueueLock { client: client.into(), renewed: Some(now) };
                     table.insert(group, queue.clone(), queue_lock);
-                    table.note(group, &queue);
+                    table.journal.note(&name);
                 }
             }
             taken.push(queue);
@@ -178,7 +172,7 @@ impl QueueLocks {
         if !taken.is_empty() {
             table.next_sweep.get_or_insert(now.plus(SWEEP_INTERVAL_MS));
         }
-        taken
+        (taken, refusal)
     }
 
     /// Frees those of `queues` that `client` holds.
@@ -244,7 +238,8 @@ impl QueueLocks {
     fn set_renewed(&self, at: Option<Millis>) {
         let mut table = lock(&self.0);
         table.groups.values_mut().flat_map(HashMap::values_mut).for_each(|it| it.renewed = at);
-        table.next_sweep = at.filter(|_| table.len > 0).map(|at| at.plus(SWEEP_INTERVAL_MS));
+        table.next_sweep =
+            at.filter(|_| !table.groups.is_empty()).map(|at| at.plus(SWEEP_INTERVAL_MS));
     }
 
     /// The holders of all locks.

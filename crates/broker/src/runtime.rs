@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use skua_config::Settings;
 use skua_protocol::body::{Epoch, RaftStatus, RouteData};
+use skua_protocol::memory::MemoryBudget;
 use skua_protocol::request::{ExchangeBrokerHaInfo, HandOver, RaftControl, TakeOver};
 use skua_protocol::service::BoxFuture;
 use skua_protocol::{Command, Millis, PhysicalOffset};
@@ -116,6 +117,10 @@ pub trait BrokerRuntime: Send + Sync + 'static {
     }
     /// Asks the controller for this broker's role soon, if there is a controller.
     fn ask_controller(&self) {}
+    /// The memory of the process.
+    fn memory(&self) -> MemoryBudget {
+        MemoryBudget::UNLIMITED
+    }
     /// When the TLS certificate of the broker's ports expires, if it is from a file.
     fn certificate_end(&self) -> Option<Millis> {
         None

@@ -23,6 +23,7 @@ use skua_protocol::{Millis, TooManyQueues, json};
 use crate::copy_on_write_map::CopyOnWriteMap;
 use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::table_change::{CONFIGS_PER_RECORD_MAX, DirtyKeys, MetadataRecord, ReplicatedTable};
+use crate::tables::quota::{TableEntry, TableQuotaError, TableWriter};
 
 pub(crate) use skua_protocol::body::{
     LogicQueueMappingItem as Item, TopicQueueMappingDetail as Mapping,
@@ -181,7 +182,12 @@ impl StaticTopics {
     }
 
     /// Sets a checked mapping. Queues that it does not name stay.
-    pub(crate) fn set(&self, mut new: Mapping, now: Millis) {
+    pub(crate) fn set(
+        &self,
+        mut new: Mapping,
+        by: &TableWriter<'_>,
+        now: Millis,
+    ) -> Result<(), TableQuotaError> {
         {
             let mut version = lock(&self.version);
             if let Some(old) = self.get(&new.topic) {
@@ -189,6 +195,7 @@ impl StaticTopics {
                     new.hosted_queues.entry(*queue).or_insert_with(|| items.clone());
                 }
             }
+            by.admit(&[TableEntry::mapping(&new)])?;
             let topic = new.topic.clone();
             tracing::info!(
                 topic,
@@ -201,6 +208,7 @@ impl StaticTopics {
             version.bump(now);
         }
         self.file.note_change();
+        Ok(())
     }
 
     pub(crate) fn remove(&self, topic: &str, now: Millis) {

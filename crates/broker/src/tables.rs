@@ -4,6 +4,7 @@
 pub(crate) mod log;
 pub(crate) mod pause;
 mod progress;
+pub(crate) mod quota;
 #[cfg(test)]
 mod simulation;
 #[cfg(test)]
@@ -15,6 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use serde::{Deserialize, Serialize};
 use skua_config::Settings;
 use skua_protocol::body::DataVersion;
+use skua_protocol::memory::MemoryBudget;
 use skua_protocol::names::{METADATA_TOPIC, RETRY_PREFIX};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, json};
@@ -37,6 +39,7 @@ use crate::users::UserTable;
 use log::{EntryName, MetadataLogState, MetadataSource};
 use pause::ConsumePause;
 use progress::DeliveryProgress;
+use quota::{Table, TableQuota};
 
 pub(crate) const TOPICS_FILE: &str = "topics.json";
 pub(crate) const GROUPS_FILE: &str = "subscriptionGroup.json";
@@ -85,6 +88,7 @@ pub(crate) struct MetadataTables {
     pub progress: DeliveryProgress,
     pub pause: ConsumePause,
     pub(crate) deleted_topics: DeletedTopics,
+    pub quota: TableQuota,
     pub log: Mutex<MetadataLogState>,
     /// The epoch in which this broker became master; 0 if it is not master.
     pub mastered: AtomicU64,
@@ -126,6 +130,7 @@ impl MetadataTables {
     /// Reads the files, except those of [`load_large_files`](Self::load_large_files).
     pub(crate) fn open(
         settings: &Settings,
+        budget: MemoryBudget,
         trace_topic: Option<&str>,
         users: UserTable,
         file: impl Fn(&'static str) -> ConfigFile,
@@ -137,7 +142,7 @@ impl MetadataTables {
         let groups = GroupTable::new(file(GROUPS_FILE), stored.enable_lmq, now);
 
         let step = u64::try_from(broker.consumer_offset_update_version_step).unwrap_or(1);
-        let offsets = ConsumerOffsets::new(step, now);
+        let offsets = ConsumerOffsets::new(step, budget, now);
         let offsets_file = file(consumer_offsets::CONSUMER_OFFSET_FILE);
         let light_offsets_file = stored.enable_lmq.then(|| file(consumer_offsets::LMQ_OFFSET_FILE));
         if stored.enable_lmq {
@@ -168,6 +173,7 @@ impl MetadataTables {
                 file(deleted_topics::DELETED_TOPICS_FILE),
                 log_end,
             )?,
+            quota: TableQuota::new(budget),
             log: Mutex::new(MetadataLogState::from(saved.next)),
             mastered: AtomicU64::new(0),
             followed: AtomicU64::new(0),
@@ -340,6 +346,7 @@ impl MetadataTables {
     pub(crate) fn take_changes(&self, at: u64, format: u32) -> MetadataRecord {
         let mut change = MetadataRecord { format, at, ..MetadataRecord::default() };
         self.logged().iter().for_each(|table| table.take_changes(&mut change));
+        self.quota.count(&change);
         change
     }
 
@@ -349,6 +356,7 @@ impl MetadataTables {
 
     /// Returns true if topics have changed.
     pub(crate) fn apply_logged(&self, mut change: MetadataRecord) -> bool {
+        self.quota.count(&change);
         self.logged().iter().for_each(|table| table.apply_logged(&mut change));
         change.has_changed_topics
     }
@@ -378,7 +386,10 @@ impl MetadataTables {
 
     /// Saves the tables that RocketMQ writes at each change, if their files lack one.
     pub(crate) fn export_definitions(&self, store: &Store) -> Result<(), SaveError> {
-        self.deleted_topics.export(store.min_physical_offset())?;
+        for topic in self.deleted_topics.expire(store.min_physical_offset()) {
+            self.quota.release(Table::Deletions, &topic);
+        }
+        self.deleted_topics.export()?;
         self.topics.export()?;
         self.groups.export()?;
         self.modes.export()?;

@@ -15,6 +15,7 @@ use skua_protocol::body::{
     ConsumerData, HeartbeatData, ProducerData, RouteData, SubscriptionData, TopicConfig,
 };
 use skua_protocol::header::ExtFields;
+use skua_protocol::memory::MemoryBudget;
 use skua_protocol::record::{Message, NewRecord};
 use skua_protocol::request::{Request, SendMessage};
 use skua_protocol::service::{BoxFuture, Peer, Service, ServiceOutcome};
@@ -29,6 +30,7 @@ use crate::delay;
 use crate::replication::scripted::ScriptedReplication;
 use crate::runtime::{BrokerRuntime, RpcError, ScheduledTaskKind};
 use crate::store_options::found_deletions;
+use crate::tables::quota::TableWriter;
 use crate::test_peer::TestPeer;
 
 pub(crate) const START_TIME: Millis = Millis(1_795_465_219_000);
@@ -44,6 +46,7 @@ pub(crate) struct TestRuntime {
     pub wake: AtomicI64,
     pub has_replica: AtomicBool,
     now: AtomicI64,
+    memory: MemoryBudget,
     /// Changed keys in the configuration file. The value [`DISK_FULL`] cannot be written.
     pub saved: Mutex<Vec<(String, String)>>,
     /// Other brokers of the cluster, by name or address.
@@ -93,6 +96,10 @@ impl TestRuntime {
 }
 
 impl BrokerRuntime for TestRuntime {
+    fn memory(&self) -> MemoryBudget {
+        self.memory
+    }
+
     fn has_replica_at(&self, _: std::net::IpAddr) -> bool {
         self.has_replica.load(Ordering::SeqCst)
     }
@@ -234,6 +241,10 @@ impl TestBroker {
             hanging: Mutex::default(),
             wake: AtomicI64::new(i64::MAX),
             now: AtomicI64::new(now.0),
+            memory: match settings.server.memory_limit_mib {
+                0 => MemoryBudget::UNLIMITED,
+                mib => MemoryBudget(u64::from(mib) << 20),
+            },
             saved: Mutex::default(),
             others: Arc::default(),
             routes: Mutex::default(),
@@ -395,7 +406,11 @@ impl TestBroker {
     }
 
     pub(crate) fn create_topic(&self, config: TopicConfig) {
-        self.broker.tables.topics.update(vec![config], self.now).expect("saved");
+        self.broker
+            .tables
+            .topics
+            .update(vec![config], &TableWriter::BROKER, self.now)
+            .expect("saved");
         if !self.broker.replica_set.has_elections {
             self.settle_tables();
         }

@@ -3,14 +3,16 @@
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use skua_protocol::Command;
+use skua_protocol::quota::QuotaOwner;
 use skua_protocol::service::{BoxFuture, ConnectionId, Peer, PeerError};
 use skua_protocol::sync::lock;
 
 pub(crate) struct TestPeer {
     id: u64,
+    user: OnceLock<Arc<str>>,
     notified: Mutex<Vec<Command>>,
     closed: AtomicBool,
     /// The client's next answers. If there are none, the client does not answer.
@@ -22,6 +24,7 @@ impl TestPeer {
     pub(crate) fn new(id: u64) -> Arc<Self> {
         Arc::new(Self {
             id,
+            user: OnceLock::new(),
             notified: Mutex::default(),
             closed: AtomicBool::new(false),
             answers: Mutex::default(),
@@ -52,6 +55,14 @@ impl TestPeer {
 impl Peer for TestPeer {
     fn id(&self) -> ConnectionId {
         ConnectionId(self.id)
+    }
+
+    fn holder(&self) -> QuotaOwner {
+        self.user.get().cloned().map_or(QuotaOwner::at(self.remote_addr().ip()), QuotaOwner::User)
+    }
+
+    fn signed_by(&self, user: &str) {
+        self.user.get_or_init(|| user.into());
     }
 
     fn remote_addr(&self) -> SocketAddr {

@@ -28,6 +28,7 @@ use crate::copy_on_write_map::CopyOnWriteMap;
 use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::stats::TopicStats;
 use crate::table_change::{CONFIGS_PER_RECORD_MAX, DirtyKeys, MetadataRecord, ReplicatedTable};
+use crate::tables::quota::{TableEntry, TableQuotaError, TableWriter};
 use attributes::{AttributeError, Attributes};
 
 /// Light queues exist without being created, so this is the only check of their names.
@@ -189,6 +190,11 @@ impl TopicTable {
         (self.light.is_some() && can_be_light_queue(topic)) || self.topics.contains(topic)
     }
 
+    /// Like [`contains`](Self::contains), but false for light queues.
+    pub(crate) fn has_entry(&self, topic: &str) -> bool {
+        self.topics.contains(topic)
+    }
+
     pub(crate) fn count(&self) -> usize {
         self.topics.len()
     }
@@ -300,8 +306,9 @@ impl TopicTable {
         &self,
         asked: AutoCreateTopic<'_>,
         auto_create_enabled: bool,
+        by: &TableWriter<'_>,
         now: Millis,
-    ) -> Result<Option<(Arc<Topic>, bool)>, SaveError> {
+    ) -> Result<Option<(Arc<Topic>, bool)>, UpdateError> {
         let created = {
             let mut changes = lock(&self.changes);
             if let Some(there) = self.get(asked.topic) {
@@ -323,6 +330,7 @@ impl TopicTable {
                 topic_filter_type: template.topic_filter_type,
                 ..TopicConfig::new(asked.topic, queues, 0)
             };
+            by.admit(&[TableEntry::topic(&config)])?;
             self.change(&mut changes, config, now)
         };
         self.changed()?;
@@ -334,8 +342,9 @@ impl TopicTable {
     pub(crate) fn ensure(
         &self,
         config: TopicConfig,
+        by: &TableWriter<'_>,
         now: Millis,
-    ) -> Result<(Arc<Topic>, bool), SaveError> {
+    ) -> Result<(Arc<Topic>, bool), UpdateError> {
         let mut changes = lock(&self.changes);
         let config = match self.get(&config.topic_name) {
             Some(there) if there.config.order == config.order => {
@@ -345,6 +354,7 @@ impl TopicTable {
             Some(there) => TopicConfig { order: config.order, ..there.config.clone() },
             None => config,
         };
+        by.admit(&[TableEntry::topic(&config)])?;
         let topic = self.change(&mut changes, config, now);
         drop(changes);
         self.changed()?;
@@ -352,8 +362,13 @@ impl TopicTable {
     }
 
     /// Sets configurations. Their attributes are changes with signs. If one is wrong, none is set.
-    pub(crate) fn update(&self, configs: Vec<TopicConfig>, now: Millis) -> Result<(), UpdateError> {
-        self.update_some(configs, false, now)
+    pub(crate) fn update(
+        &self,
+        configs: Vec<TopicConfig>,
+        by: &TableWriter<'_>,
+        now: Millis,
+    ) -> Result<(), UpdateError> {
+        self.update_some(configs, false, by, now)
     }
 
     /// Like [`update`](Self::update). With `only_existing`, it creates no topic.
@@ -361,6 +376,7 @@ impl TopicTable {
         &self,
         configs: Vec<TopicConfig>,
         only_existing: bool,
+        by: &TableWriter<'_>,
         now: Millis,
     ) -> Result<(), UpdateError> {
         {
@@ -380,6 +396,7 @@ impl TopicTable {
                     attributes::alter(&attributes::TOPIC_ATTRIBUTES, current, &config.attributes)?;
                 altered.push(TopicConfig { attributes, ..config });
             }
+            by.admit(&Vec::from_iter(altered.iter().map(TableEntry::topic)))?;
             for config in altered {
                 self.change(&mut changes, config, now);
             }
@@ -613,7 +630,9 @@ struct TopicsFile<'a> {
 
 /// Why topics were not changed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum UpdateError {
+pub enum UpdateError {
+    #[error(transparent)]
+    Table(#[from] TableQuotaError),
     #[error(transparent)]
     Queues(#[from] TooManyQueues),
     #[error(transparent)]

@@ -21,6 +21,7 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Millis, json};
 
 use crate::files::{ConfigFile, LoadError, SaveError};
+use crate::tables::quota::{Table, TableEntry, TableQuotaError, TableWriter};
 
 pub(crate) const USERS_FILE: &str = "auth.json";
 /// Longest content of the file. It is read and written as a whole.
@@ -54,6 +55,8 @@ pub enum UserChangeError {
     AclTable(#[from] AclTableError),
     #[error(transparent)]
     Save(#[from] SaveError),
+    #[error(transparent)]
+    Table(#[from] TableQuotaError),
     #[error("users and rules would take {len} bytes, the limit is {FILE_LEN_MAX}")]
     TooLong { len: usize },
     #[error(
@@ -114,6 +117,7 @@ impl UserTable {
         &self,
         name: &str,
         is_master: bool,
+        by: &TableWriter<'_>,
         now: Millis,
         change: impl Fn(&AclTable) -> Result<AclTable, AclTableError>,
     ) -> Result<(), UserChangeError> {
@@ -134,6 +138,10 @@ impl UserTable {
             (*len + acl_table.json_len_of(name)).saturating_sub(current.json_len_of(name));
         if new_len > FILE_LEN_MAX.max(*len) {
             return Err(UserChangeError::TooLong { len: new_len });
+        }
+        // An entry in the log is in Base64, and it is there twice while the cluster's key changes.
+        if new_len > *len {
+            by.admit(&[TableEntry::new(Table::Users, name, 3 * acl_table.json_len_of(name))])?;
         }
         if is_master && self.are_shared() {
             self.acl_table.store(Arc::new(acl_table));

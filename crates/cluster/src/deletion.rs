@@ -8,7 +8,7 @@ use skua_protocol::json::to_vec;
 use skua_protocol::names::ORDER_TOPIC_CONFIG;
 use skua_protocol::request::{
     DeleteSubscriptionGroup, DeleteSubscriptionGroupList, DeleteTopicInBroker,
-    DeleteTopicInBrokerList, DeleteTopicInNamesrv,
+    DeleteTopicInBrokerList, DeleteTopicInNamesrv, DropDeletions,
 };
 
 use crate::client::{BatchWriter, ClusterClient, route};
@@ -17,6 +17,18 @@ use crate::{groups, stored};
 
 /// The names in one request. Each deletion waits for the broker's disk.
 const BATCH_SIZE: usize = 50;
+
+/// Gives up the deletions that fail at a broker's master. Returns the names of their topics and groups.
+pub async fn drop_failed(
+    cluster: &ClusterClient,
+    broker: &BrokerData,
+) -> Result<Vec<String>, AdminError> {
+    let no_master = || AdminError::other(format!("broker {} has no master", broker.broker_name));
+    cluster
+        .broker(route::master_addr(broker).ok_or_else(no_master)?, &DropDeletions {})
+        .await?
+        .json()
+}
 
 /// The proof that a deletion at some brokers can be whole: they have masters, and all name servers answer
 /// and agree.

@@ -11,6 +11,7 @@ use skua_broker::{BrokerRuntime, RoleRequest, RpcError, ScheduledTaskKind, Slave
 use skua_config::Settings;
 use skua_ha::{ReplicaProgress, ReplicaStatus, Replicas};
 use skua_protocol::body::{Epoch, RaftStatus, RouteData};
+use skua_protocol::memory::MemoryBudget;
 use skua_protocol::service::BoxFuture;
 use skua_protocol::{Command, Millis, PhysicalOffset, ResponseCode};
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -80,6 +81,10 @@ impl BrokerRuntime for OutboundCalls {
 
     fn monotonic(&self, _: Millis) -> Millis {
         self.runtime.monotonic()
+    }
+
+    fn memory(&self) -> MemoryBudget {
+        self.runtime.system().memory()
     }
 
     fn certificate_end(&self) -> Option<Millis> {

@@ -95,6 +95,41 @@ impl MemoryBudget {
         self.is_small().then(|| self.part(1024, 64 * KIB, MIB))
     }
 
+    /// The topics, groups and users of a broker, with the queues of the topics.
+    pub fn definitions(self) -> usize {
+        self.part(4, 8 * MIB, 1 << 38)
+    }
+
+    /// The locks of queues, and the state of ordered pops.
+    pub fn queue_locks(self) -> usize {
+        self.part(16, 4 * MIB, 512 * MIB)
+    }
+
+    /// The offsets of all groups as JSON. They need several times as much in memory.
+    pub fn offsets_text(self) -> usize {
+        self.part(64, MIB, 32 * MIB)
+    }
+
+    /// The members and the subscriptions of all consumer groups.
+    pub fn consumers(self) -> usize {
+        self.part(10, 4 * MIB, 384 * MIB)
+    }
+
+    /// The members of all producer groups.
+    pub fn producers(self) -> usize {
+        self.part(32, 2 * MIB, 256 * MIB)
+    }
+
+    /// The SQL filters of all groups. The subscriptions that come with pulls get half as much.
+    pub fn filters(self) -> usize {
+        self.part(64, 2 * MIB, 64 * MIB)
+    }
+
+    /// The number of pops that are not acknowledged. Each needs about 300 bytes.
+    pub fn pending_pops(self) -> usize {
+        self.part(4 * KIB, 16 * KIB, 1_000_000)
+    }
+
     /// The brokers and topics that a name server keeps.
     pub fn routes(self) -> usize {
         self.part(4, 8 * MIB, 1 << 38)

@@ -627,6 +627,8 @@ requests! {
         Acknowledge;
     /// Skua only: the requests of clients that a broker has refused lately.
     GetRefusals = 770046, "SKUA_GET_REFUSALS", Broker, Reads, Cluster(&[Get]);
+    /// Skua only: give up the deletions that fail at a master.
+    DropDeletions = 770047, "SKUA_DROP_DELETIONS", Broker, Changes, Cluster(&[Update]);
 }
 
 impl RequestCode {

@@ -128,6 +128,8 @@ pub(crate) enum ClusterCommand {
     Scale(skua_admin::verbs::LeafCommand<skua_admin::verbs::scale::ScaleArgs>),
     /// Stop waiting for a broker that will not return
     Forget(skua_admin::verbs::LeafCommand<skua_admin::verbs::cluster::ForgetBrokerArgs>),
+    /// Give up the deletions of topics and groups that fail at a broker
+    DropDeletions(skua_admin::verbs::LeafCommand<skua_admin::verbs::cluster::DropDeletionsArgs>),
     /// Move a master's role to its slave; no send fails meanwhile
     Switch(skua_admin::switch::SwitchArgs),
 }

@@ -117,6 +117,9 @@ pub fn main() -> ExitCode {
                 ClusterCommand::Status(args) => skua_admin::verbs::cluster::status(&args),
                 ClusterCommand::Drain(args) => skua_admin::verbs::drain::run(&args),
                 ClusterCommand::Scale(args) => skua_admin::verbs::scale::run(&args),
+                ClusterCommand::DropDeletions(args) => {
+                    skua_admin::verbs::cluster::drop_deletions(&args)
+                }
                 ClusterCommand::Forget(args) => skua_admin::verbs::cluster::forget(&args),
                 ClusterCommand::Switch(args) => skua_admin::switch::run(&args),
             };

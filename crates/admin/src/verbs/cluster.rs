@@ -1,14 +1,15 @@
-//! `skua cluster status` and `skua cluster forget`.
+//! `skua cluster status`, `forget` and `drop-deletions`.
 
 use std::process::ExitCode;
 
 use serde::Serialize;
 use serde_json::json;
+use skua_cluster::deletion;
 use skua_cluster::failure::AdminError;
 use skua_cluster::findings::{self, Severity, Thresholds};
 use skua_cluster::language::Language;
 use skua_cluster::survey::{BrokerSnapshot, ClusterSnapshot, SnapshotCollector, SnapshotScope};
-use skua_cluster::table::{bytes, counted, joined, span, table};
+use skua_cluster::table::{bytes, counted, joined, one_line, span, table};
 
 use super::lookup::unknown;
 use super::{CliContext, CommonArgs, ConfirmArgs, ConfirmationKind, LeafCommand};
@@ -26,6 +27,14 @@ pub struct ForgetBrokerArgs {
     /// Only the broker of that name that had this address
     #[arg(long, value_name = "HOST:PORT")]
     address: Option<String>,
+    #[command(flatten)]
+    consent: ConfirmArgs,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct DropDeletionsArgs {
+    /// The name of the broker
+    broker: String,
     #[command(flatten)]
     consent: ConfirmArgs,
 }
@@ -89,6 +98,26 @@ pub fn status(ClusterStatusArgs { common }: &ClusterStatusArgs) -> ExitCode {
         });
         let text = table(titles, rows) + &findings::text(&findings, Language::English);
         tool.print(&value, &format!("{text}\nskua doctor: {verdict}.\n"));
+        Ok(())
+    })
+}
+
+pub fn drop_deletions(given: &LeafCommand<DropDeletionsArgs>) -> ExitCode {
+    given.run("cluster drop-deletions", async |tool, DropDeletionsArgs { broker: name, consent }| {
+        let brokers = tool.brokers().await?;
+        let broker = brokers.iter().find(|it| it.broker_name == *name);
+        let broker =
+            broker.ok_or_else(|| unknown("broker", name, brokers.iter().map(|it| &it.broker_name)))?;
+        let effect = "A topic whose deletion is given up can still have its messages. Consumers of a new \
+                      topic with that name would get them.\n";
+        let goes = consent.ask(tool, effect, ConfirmationKind::Yes)?;
+        let dropped =
+            if goes { deletion::drop_failed(&tool.cluster, broker).await? } else { Vec::new() };
+        let done = match &dropped[..] {
+            [] => format!("No deletion fails at {name}."),
+            names => format!("Gave up the deletion of {}.", one_line(&names.join(", "))),
+        };
+        tool.print_change(json!({"broker": name, "dropped": dropped}), goes, &done);
         Ok(())
     })
 }

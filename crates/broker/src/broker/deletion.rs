@@ -6,7 +6,7 @@
 //! between the two records.
 //!
 //! Deletions are done in the order of the log. A deletion that fails is logged again after those
-//! that wait for it, so that it cannot block them.
+//! that wait for it, so that it cannot block them. An operator can drop it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde::{Deserialize, Serialize};
 use skua_coverage::PastBug;
+use skua_protocol::body::FailedDeletions;
 use skua_protocol::names::{METADATA_TOPIC, RETRY_PREFIX};
 use skua_protocol::record::{NewRecord, Record};
 use skua_protocol::sync::lock;
@@ -58,6 +59,12 @@ pub(crate) struct DeletionBatch {
     pub groups: BTreeMap<String, bool>,
 }
 
+impl DeletionBatch {
+    fn names(&self) -> impl Iterator<Item = &String> {
+        self.topics.iter().chain(self.expired.keys()).chain(self.groups.keys())
+    }
+}
+
 /// The body of a record. It has `started` or `done`, or both if a failed deletion is logged again.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -92,12 +99,23 @@ struct PendingDeletion {
     deletion: DeletionBatch,
     done: Option<Sender<()>>,
     not_before: Millis,
-    has_failed: bool,
+    /// The error of the last attempt.
+    failure: Option<String>,
 }
 
 impl PendingDeletions {
     fn any(&self, has: impl Fn(&DeletionBatch) -> bool) -> bool {
         self.has_any.load(Ordering::SeqCst) && lock(&self.all).values().any(|it| has(&it.deletion))
+    }
+
+    /// The deletions that have failed, and the last error.
+    pub(crate) fn failed(&self) -> Option<FailedDeletions> {
+        let all = lock(&self.all);
+        let failed = all.values().filter(|it| it.failure.is_some());
+        let error = failed.clone().next_back()?.failure.clone()?;
+        let mut names = failed.flat_map(|it| it.deletion.names());
+        let first = names.next()?.clone();
+        Some(FailedDeletions { count: 1 + names.count(), error, first })
     }
 
     /// Refuses a topic or lite queue that is being deleted.
@@ -290,6 +308,34 @@ impl ResourceDeleter<'_> {
         if let Err(error) = self.delete_here(&deletion, now) {
             return self.postpone(at, &deletion, error, now);
         }
+        self.log_done(at, now)
+    }
+
+    /// Gives up the deletions that have failed, and returns their names. The topics can be created
+    /// again then, but they may still have their old messages.
+    pub(crate) fn drop_failed(&self, now: Millis) -> Result<Vec<String>, RequestError> {
+        let _turn = lock(&self.deletions.turn);
+        let mut names = Vec::new();
+        loop {
+            let mut all = lock(&self.deletions.all);
+            if all.values().all(|it| it.failure.is_none()) {
+                return Ok(names);
+            }
+            // One record ends all earlier deletions, too.
+            let Some((&at, oldest)) = all.iter_mut().next().filter(|it| it.1.failure.is_some())
+            else {
+                return Err(RequestError::Other("another deletion is running; try again".into()));
+            };
+            // The sender of the deletion must not hear of a success.
+            oldest.done = None;
+            names.extend(oldest.deletion.names().cloned());
+            drop(all);
+            self.log_done(at, now)?;
+        }
+    }
+
+    /// Writes the second record of the oldest deletion.
+    fn log_done(&self, at: u64, now: Millis) -> Result<(), RequestError> {
         // A member that has the second record must have the changed tables, too.
         if !self.metadata_log.log_tables(now) {
             return Err(RequestError::NotCommitted);
@@ -313,8 +359,9 @@ impl ResourceDeleter<'_> {
     ) -> Result<(), RequestError> {
         let logged = DeletionRecord { done: at + 1, ..self.first_record(deletion) };
         let mut all = lock(&self.deletions.all);
-        all.entry(at).and_modify(|it| it.has_failed = true);
-        if all.values().all(|it| it.has_failed) || PastBug::DeletionBlocksOthers.is_planted() {
+        all.entry(at).and_modify(|it| it.failure = Some(error.to_string()));
+        if all.values().all(|it| it.failure.is_some()) || PastBug::DeletionBlocksOthers.is_planted()
+        {
             return Err(error);
         }
         let again = self.log_deletion(logged, now)?.queue_offset.0;

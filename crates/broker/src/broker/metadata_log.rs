@@ -37,6 +37,7 @@ use crate::table_change::{
     MetadataRecord, MetadataRecordHeader, MetadataSnapshot, ReplicatedTable,
 };
 use crate::tables::log::{CommitStep, Lengths, MetadataLogState, MetadataSource, PartialSnapshot};
+use crate::tables::quota::TableWriter;
 use crate::tables::{METADATA_QUEUE_ID, MetadataTables, records_in};
 use crate::transaction::TransactionError;
 
@@ -779,7 +780,8 @@ impl MetadataLog<'_> {
         now: Millis,
     ) -> Result<(), TransactionError> {
         if !self.tables.topics.contains(topic) {
-            self.tables.topics.ensure(TopicConfig::new(topic, 1, PERM_READ | PERM_WRITE), now)?;
+            let config = TopicConfig::new(topic, 1, PERM_READ | PERM_WRITE);
+            self.tables.topics.ensure(config, &TableWriter::BROKER, now)?;
             drop(self.scheduler.register_topics());
         }
         let is_logged = !self.tables.has_config_changes()

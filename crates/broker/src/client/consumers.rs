@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex};
 
 use skua_protocol::body::{ConsumeFromWhere, ConsumeType, MessageModel, SubscriptionData};
+use skua_protocol::memory::MemoryBudget;
 use skua_protocol::quota::{FairQuota, QuotaOwner, QuotaPermit};
 use skua_protocol::request::NotifyConsumerIdsChanged;
 use skua_protocol::service::ConnectionId;
@@ -11,7 +12,7 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, PhysicalOffset};
 
 use super::rebalance_notifier::RebalanceNotifier;
-use super::{CONSUMER_BYTES_MAX, GroupMember, GroupMembers, Memberships, SCAN_INTERVAL_MS};
+use super::{GroupMember, GroupMembers, Memberships, SCAN_INTERVAL_MS};
 use crate::clock::is_due;
 use crate::copy_on_write_map::CopyOnWriteMap;
 use crate::filter::MessageFilter;
@@ -122,16 +123,17 @@ impl ConsumerWriteState {
 pub(crate) struct ConsumerRegistry {
     groups: CopyOnWriteMap<ConsumerGroup>,
     writer: Mutex<ConsumerWriteState>,
-    /// Each user, else each address, gets a share of [`CONSUMER_BYTES_MAX`].
+    /// Each user, else each address, gets a share of `bytes_max`.
     bytes: FairQuota,
+    bytes_max: u64,
     /// A client that is silent for this long is removed (`channelExpiredTimeout`).
     expire_after_ms: i64,
 }
 
 impl ConsumerRegistry {
-    pub(crate) fn new(expire_after_ms: i64) -> Self {
+    pub(crate) fn new(expire_after_ms: i64, budget: MemoryBudget) -> Self {
         let (groups, writer, bytes) = <_>::default();
-        Self { groups, writer, bytes, expire_after_ms }
+        Self { groups, writer, bytes, bytes_max: budget.consumers() as u64, expire_after_ms }
     }
 
     pub(crate) fn get(&self, group: &str) -> Option<Arc<ConsumerGroup>> {
@@ -175,7 +177,7 @@ impl ConsumerRegistry {
             |member: &GroupMember| (MEMBER_OVERHEAD_BYTES + member.client_id.len()) as u64;
         let needed = member_bytes(&member).saturating_sub(known.as_deref().map_or(0, member_bytes))
             + growth(before.as_deref(), beat, &holder);
-        if !self.bytes.has_room(CONSUMER_BYTES_MAX, &holder, needed) {
+        if !self.bytes.has_room(self.bytes_max, &holder, needed) {
             // A member goes on with the subscriptions that it has.
             known.inspect(|known| known.see(now));
             return None;
@@ -209,7 +211,7 @@ impl ConsumerRegistry {
             group.members.note_declaration(
                 connection,
                 (beat.message_model, subscriptions),
-                &self.bytes,
+                (&self.bytes, self.bytes_max),
                 now,
             );
         }

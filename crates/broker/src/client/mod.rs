@@ -30,8 +30,6 @@ pub(crate) use pulled_subscriptions::PulledSubscriptions;
 
 /// How often the tables are checked for silent clients.
 pub(crate) const SCAN_INTERVAL_MS: i64 = 10_000;
-/// Bytes for the members and the subscriptions of all consumer groups.
-const CONSUMER_BYTES_MAX: u64 = 384 << 20;
 
 /// A client in a group.
 pub(crate) struct GroupMember {

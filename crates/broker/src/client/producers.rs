@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use skua_acl::Authorizer;
+use skua_protocol::memory::MemoryBudget;
 use skua_protocol::properties::{Properties, REPLY_TO_CLIENT};
 use skua_protocol::quota::FairQuota;
 use skua_protocol::service::ConnectionId;
@@ -16,8 +17,7 @@ use super::{GroupMember, GroupMembers, Memberships, SCAN_INTERVAL_MS};
 use crate::clock::is_due;
 use crate::copy_on_write_map::CopyOnWriteMap;
 
-/// Bytes for the members of all groups, and for one member without its names.
-const PRODUCER_BYTES_MAX: u64 = 256 << 20;
+/// Bytes for one member without its names.
 const MEMBER_OVERHEAD_BYTES: usize = 256;
 
 /// The clients by their ids and connections, each with the number of its groups.
@@ -32,6 +32,8 @@ struct ProducerWriteState {
 
 #[derive(Default)]
 pub(crate) struct ProducerRegistry {
+    /// For the members of all groups.
+    bytes_max: u64,
     groups: CopyOnWriteMap<GroupMembers>,
     /// For replies.
     clients: Mutex<ProducersById>,
@@ -43,8 +45,8 @@ pub(crate) struct ProducerRegistry {
 }
 
 impl ProducerRegistry {
-    pub(crate) fn new(expire_after_ms: i64) -> Self {
-        Self { expire_after_ms, ..Self::default() }
+    pub(crate) fn new(expire_after_ms: i64, budget: MemoryBudget) -> Self {
+        Self { bytes_max: budget.producers() as u64, expire_after_ms, ..Self::default() }
     }
 
     pub(crate) fn get(&self, group: &str) -> Option<Arc<GroupMembers>> {
@@ -127,7 +129,7 @@ impl ProducerRegistry {
                 let len =
                     (MEMBER_OVERHEAD_BYTES + 2 * (member.client_id.len() + group.len())) as u64;
                 let holder = member.peer.holder();
-                if !writer.bytes.has_room(PRODUCER_BYTES_MAX, &holder, len) {
+                if !writer.bytes.has_room(self.bytes_max, &holder, len) {
                     return false;
                 }
                 let share = writer.bytes.take(holder, len);
@@ -212,7 +214,8 @@ mod tests {
 
     #[test]
     fn an_id_ends_with_its_last_group() {
-        let (producers, peer, now) = (ProducerRegistry::new(1000), TestPeer::new(1), Millis(0));
+        let (producers, peer, now) =
+            (ProducerRegistry::new(1000, MemoryBudget::UNLIMITED), TestPeer::new(1), Millis(0));
         for (id, group) in [("stays", "A"), ("stays", "B"), ("goes", "C")] {
             assert!(producers.beat(
                 GroupMember::new(peer.clone(), id, Language::JAVA, 0, now),
@@ -229,7 +232,7 @@ mod tests {
 
     #[test]
     fn a_producer_takes_little_memory() {
-        let (producers, now) = (ProducerRegistry::new(1000), Millis(0));
+        let (producers, now) = (ProducerRegistry::new(1000, MemoryBudget::UNLIMITED), Millis(0));
         let peers: Vec<_> = (0..1000).map(TestPeer::new).collect();
         let held = allocation_counter::measure(|| {
             for peer in &peers {

@@ -6,13 +6,13 @@ use std::sync::Mutex;
 
 use skua_protocol::Millis;
 use skua_protocol::body::{EXPRESSION_TAG, SubscriptionData};
+use skua_protocol::memory::MemoryBudget;
 use skua_protocol::sync::lock;
 
 use super::SCAN_INTERVAL_MS;
 use crate::clock::is_due;
 
-/// The memory of all subscriptions, and of one subscription without its texts, in bytes.
-const SUBSCRIPTION_BYTES_MAX: usize = 32 << 20;
+/// The memory of one subscription without its texts.
 const SUBSCRIPTION_OVERHEAD_BYTES: usize = 256;
 
 struct PulledSubscription {
@@ -43,12 +43,16 @@ impl PulledSubscription {
 
 /// Subscriptions by group and topic. A subscription expires when no request has repeated it for
 /// `subscriptionExpiredTimeout`.
-#[derive(Default)]
 pub(crate) struct PulledSubscriptions {
+    bytes_max: usize,
     groups: Mutex<SubscriptionsByGroup>,
 }
 
 impl PulledSubscriptions {
+    pub(crate) fn new(budget: MemoryBudget) -> Self {
+        Self { groups: Mutex::default(), bytes_max: budget.filters() / 2 }
+    }
+
     /// Records the subscription of a pull or pop.
     pub(crate) fn note(
         &self,
@@ -70,7 +74,7 @@ impl PulledSubscriptions {
         let new = PulledSubscription { expression: expression.into(), kind: kind.into(), at: now };
         let memory = new.memory(group, topic);
         // Only admin requests read it, so it may be left out to limit the memory.
-        if *bytes + memory <= SUBSCRIPTION_BYTES_MAX {
+        if *bytes + memory <= self.bytes_max {
             *bytes += memory;
             by_name.entry(group.into()).or_default().insert(topic.into(), new);
         }
@@ -79,7 +83,7 @@ impl PulledSubscriptions {
     /// Removes the expired subscriptions from time to time, if they may soon take the room of others.
     pub(crate) fn expire_due(&self, expire_after_ms: i64, now: Millis) {
         let SubscriptionsByGroup { by_name, bytes, next_scan } = &mut *lock(&self.groups);
-        if *bytes < SUBSCRIPTION_BYTES_MAX / 2 || !is_due(*next_scan, SCAN_INTERVAL_MS, now) {
+        if *bytes < self.bytes_max / 2 || !is_due(*next_scan, SCAN_INTERVAL_MS, now) {
             return;
         }
         (*bytes, *next_scan) = (0, now.plus(SCAN_INTERVAL_MS));
@@ -123,7 +127,7 @@ mod tests {
 
     #[test]
     fn the_last_subscription_counts_until_it_expires() {
-        let subscriptions = PulledSubscriptions::default();
+        let subscriptions = PulledSubscriptions::new(MemoryBudget::UNLIMITED);
         subscriptions.note(("g", "T"), ("TAG", "*"), Millis(1));
         subscriptions.note(("g", "T"), TAG, Millis(5));
         let found = subscriptions.find("g", "T", 1000, Millis(1005)).expect("not old yet");
@@ -138,8 +142,8 @@ mod tests {
 
     #[test]
     fn expired_subscriptions_make_room_for_new_ones() {
-        let subscriptions = PulledSubscriptions::default();
-        let long = "a".repeat(SUBSCRIPTION_BYTES_MAX / 4);
+        let subscriptions = PulledSubscriptions::new(MemoryBudget::UNLIMITED);
+        let long = "a".repeat(subscriptions.bytes_max / 4);
         for topic in ["T0", "T1", "T2", "T3"] {
             subscriptions.note(("g", topic), ("SQL92", &long), Millis(0));
         }

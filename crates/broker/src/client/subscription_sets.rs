@@ -12,7 +12,7 @@ use skua_protocol::service::ConnectionId;
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, by_name, names};
 
-use super::{CONSUMER_BYTES_MAX, GroupMember, GroupMembers};
+use super::{GroupMember, GroupMembers};
 
 /// The subscriptions of a consumer with more topics are not kept, to limit the memory.
 const TRACKED_TOPICS_MAX: usize = 1024;
@@ -69,7 +69,7 @@ impl GroupMembers {
         &self,
         connection: ConnectionId,
         (model, all): (MessageModel, &[SubscriptionData]),
-        bytes: &FairQuota,
+        (bytes, bytes_max): (&FairQuota, u64),
         now: Millis,
     ) {
         let Some(member) = self.get(connection) else { return };
@@ -85,7 +85,7 @@ impl GroupMembers {
                     |it: &TopicFilter| FILTER_OVERHEAD_BYTES + it.topic.len() + it.expression.len();
                 let len = filters.iter().map(of_one).sum::<usize>() as u64;
                 let holder = member.peer.holder();
-                bytes.has_room(CONSUMER_BYTES_MAX, &holder, len).then(|| {
+                bytes.has_room(bytes_max, &holder, len).then(|| {
                     Arc::new(TopicFilters { list: filters.into(), _share: bytes.take(holder, len) })
                 })
             })

@@ -7,12 +7,11 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use skua_protocol::frame::FRAME_LEN_MAX;
+use skua_protocol::memory::MemoryBudget;
 use skua_protocol::quota::{FairQuota, QuotaOwner, may_take};
 
 use super::{ConsumerOffsets, GroupOffsets};
 
-/// The longest table: about a million queues.
-const OFFSET_TABLE_LEN_MAX: u64 = 32 << 20;
 /// The longest answer with a table. The frame also has a header.
 pub(crate) const RESPONSE_LEN_MAX: usize = FRAME_LEN_MAX - (64 << 10);
 /// The longest text of one queue: `"1023":-9223372036854775808,`.
@@ -23,18 +22,19 @@ const TOPIC_GROUP_JSON_OVERHEAD: u64 = 7;
 /// The table has no room for new offsets of this client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the offsets of all consumer groups take {taken} bytes of at most {OFFSET_TABLE_LEN_MAX}, and {own} of them \
+    "the offsets of all consumer groups take {taken} bytes of at most {limit}, and {own} of them \
      are of this client, so it gets no room for {queues} new ones; delete groups or topics that \
-     are not used"
+     are not used, or give the broker more memory"
 )]
 pub(crate) struct OffsetTableFull {
+    limit: u64,
     taken: u64,
     own: u64,
     queues: usize,
 }
 
-#[derive(Default)]
 pub(super) struct OffsetTableQuota {
+    limit: u64,
     taken: AtomicU64,
     /// The part of `taken` that each client has added.
     holders: FairQuota,
@@ -43,6 +43,11 @@ pub(super) struct OffsetTableQuota {
 }
 
 impl OffsetTableQuota {
+    pub(super) fn new(budget: MemoryBudget) -> Self {
+        let (taken, holders, dropped) = <_>::default();
+        Self { limit: budget.offsets_text() as u64, taken, holders, dropped }
+    }
+
     /// Counts a topic and group that is no longer in the table.
     pub(crate) fn remove(&self, topic: &str, group: &str, progress: &GroupOffsets) {
         let len = pair_len(topic, group) + progress.queues.len() as u64 * QUEUE_JSON_LEN;
@@ -70,14 +75,14 @@ impl OffsetTableQuota {
     fn check(&self, len: u64, queues: usize, holder: &QuotaOwner) -> Result<(), OffsetTableFull> {
         let taken = self.taken.load(Ordering::Relaxed);
         // Nobody has more than all together, so usually there is no need to look.
-        if may_take(OFFSET_TABLE_LEN_MAX, taken + len, taken + len) {
+        if may_take(self.limit, taken + len, taken + len) {
             return Ok(());
         }
         let (_, own) = self.holders.taken_and_own(holder);
-        if may_take(OFFSET_TABLE_LEN_MAX, taken + len, own + len) {
+        if may_take(self.limit, taken + len, own + len) {
             Ok(())
         } else {
-            Err(OffsetTableFull { taken, own, queues })
+            Err(OffsetTableFull { limit: self.limit, taken, own, queues })
         }
     }
 }
@@ -107,7 +112,7 @@ impl ConsumerOffsets {
 
     /// How much of its room the table takes, from 0 to 100. From 87 on, one client may get no more.
     pub(crate) fn percent_taken(&self) -> u64 {
-        self.text_len() * 100 / OFFSET_TABLE_LEN_MAX
+        self.text_len() * 100 / self.room.limit
     }
 
     /// Adds entries for the queues if they are missing, at the expense of the client that asks for
@@ -154,7 +159,7 @@ mod tests {
 
     #[test]
     fn one_client_cannot_fill_the_table() {
-        let table = ConsumerOffsets::new(1, Millis(0));
+        let table = ConsumerOffsets::new(1, MemoryBudget::UNLIMITED, Millis(0));
         let fill = |by: u8| {
             (0..).find(|number| {
                 let group = format!("group-{by}-{number}");
@@ -177,7 +182,7 @@ mod tests {
         // Entries that exist need no room.
         assert!(table.make_room("group-1-0", "wide", 0..4096, || holder(1)).is_ok());
         let error = table.make_room("more", "wide", 0..4096, || holder(1)).expect_err("full");
-        assert!(error.to_string().contains(&OFFSET_TABLE_LEN_MAX.to_string()), "{error}");
+        assert!(error.to_string().contains(&table.room.limit.to_string()), "{error}");
         assert!(table.percent_taken() > 87);
 
         table.remove_topic("wide");

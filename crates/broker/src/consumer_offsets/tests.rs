@@ -13,7 +13,7 @@ fn file_with(content: &[u8]) -> ConfigFile {
 }
 
 fn offsets() -> ConsumerOffsets {
-    ConsumerOffsets::new(2, Millis(7))
+    ConsumerOffsets::new(2, MemoryBudget::UNLIMITED, Millis(7))
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn play(seed: u64) {
     let mut chance = Random(seed);
     let files = crate::files::tests::memory_files();
     let file = ConfigFile::new(files, CONSUMER_OFFSET_FILE);
-    let mut table = ConsumerOffsets::new(1, Millis(0));
+    let mut table = ConsumerOffsets::new(1, MemoryBudget::UNLIMITED, Millis(0));
     let (mut known, mut written) = (Known::new(), Known::new());
     let mut resets = BTreeMap::new();
     for step in 0..48 {
@@ -162,7 +162,7 @@ fn play(seed: u64) {
                 written.clone_from(&known);
             }
             _ => {
-                table = ConsumerOffsets::new(1, Millis(0));
+                table = ConsumerOffsets::new(1, MemoryBudget::UNLIMITED, Millis(0));
                 table.load(&file).expect("its own file");
                 known.clone_from(&written);
                 resets.clear();

@@ -85,7 +85,8 @@ mod tests {
 
     #[test]
     fn a_pop_without_its_check_point_is_undone() {
-        let offsets = ConsumerOffsets::new(1, Millis(0));
+        let offsets =
+            ConsumerOffsets::new(1, skua_protocol::memory::MemoryBudget::UNLIMITED, Millis(0));
         let pop = |from: i64, end: u64, confirmed: u64| {
             let (end, confirmed) = (PhysicalOffset(end), PhysicalOffset(confirmed));
             offsets.note_pop(GroupQueue { topic: "T", group: "g", queue: 0 }, from, end, confirmed);

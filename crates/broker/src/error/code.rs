@@ -8,6 +8,7 @@ use super::{RequestError, SettingsError};
 use crate::group_table::GroupError;
 use crate::lite::clients::SubscribeError;
 use crate::static_topics::MappingError;
+use crate::tables::quota::TableQuotaError;
 use crate::topic_table::UpdateError;
 
 impl RequestError {
@@ -36,6 +37,16 @@ impl RequestError {
             )
             | E::UpdateTopic(UpdateError::Queues(_))
             | E::Mapping(MappingError::Queues(_)) => ResponseCode::InvalidParameter,
+            E::Table(error)
+            | E::UpdateGroup(GroupError::Table(error))
+            | E::UpdateTopic(UpdateError::Table(error)) => match error {
+                TableQuotaError::Name(_) | TableQuotaError::TooLong { .. } => {
+                    ResponseCode::InvalidParameter
+                }
+                TableQuotaError::Full { .. } | TableQuotaError::DiskFull(_) => {
+                    ResponseCode::SystemError
+                }
+            },
             E::Users(error) => users_code(error),
             E::LiteRequest(_)
             | E::LiteName(_)

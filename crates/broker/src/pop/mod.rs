@@ -21,6 +21,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
+use skua_protocol::memory::MemoryBudget;
 use skua_protocol::quota::{QuotaOwner, may_take};
 use skua_protocol::sync::{lock, try_lock};
 use skua_protocol::{Millis, PhysicalOffset, QueueId};
@@ -32,9 +33,6 @@ use crate::group_users::GroupUsers;
 use resume::ResumeOffsets;
 use revive::ReviveQueueState;
 
-/// Maximum number of pending check points. When few are left, pops of the users with the most are refused as
-/// busy.
-pub(crate) const PENDING_CHECK_POINTS_MAX: usize = 1_000_000;
 /// Longest time for which a popped message is invisible. RocketMQ's timer takes no longer delays
 /// (the default of `timerMaxDelaySec`).
 pub(crate) const INVISIBLE_MS_MAX: i64 = 3 * 24 * 60 * 60 * 1000;
@@ -68,13 +66,15 @@ pub(crate) struct PopState {
     pub last_loss: Mutex<Option<(Millis, PhysicalOffset)>>,
     /// Counts check points, to choose the revive queue.
     turn: AtomicU32,
+    /// The most pending check points. When few are left, pops of the users with the most are refused.
+    pub pending_max: usize,
     users: GroupUsers,
     stripes: Box<[Mutex<()>]>,
     hasher: RandomState,
 }
 
 impl PopState {
-    pub(crate) fn new(revive_topic: String, revive_queues: u32) -> Self {
+    pub(crate) fn new(revive_topic: String, revive_queues: u32, budget: MemoryBudget) -> Self {
         Self {
             revive_topic,
             revivals: (0..revive_queues.max(1)).map(|_| Mutex::default()).collect(),
@@ -86,6 +86,7 @@ impl PopState {
             is_recovered: AtomicBool::new(false),
             last_loss: Mutex::new(None),
             turn: AtomicU32::new(0),
+            pending_max: budget.pending_pops(),
             users: GroupUsers::default(),
             stripes: (0..LOCK_STRIPES).map(|_| Mutex::default()).collect(),
             hasher: RandomState::new(),
@@ -120,7 +121,7 @@ impl PopState {
 
     /// Whether a user may have one more check point for a group.
     pub(crate) fn has_room(&self, holder: &QuotaOwner, group: &str) -> bool {
-        let (whole, taken) = (PENDING_CHECK_POINTS_MAX as u64, self.pending() as u64);
+        let (whole, taken) = (self.pending_max as u64, self.pending() as u64);
         self.users.note(holder, group, whole, taken);
         // No user has more than all together, so usually there is no need to count.
         may_take(whole, taken, taken) || {

@@ -9,6 +9,7 @@ use skua_protocol::sync::lock;
 
 use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::table_change::{CONFIGS_PER_RECORD_MAX, DirtyKeys, MetadataRecord, ReplicatedTable};
+use crate::tables::quota::{TableEntry, TableQuotaError, TableWriter};
 
 /// Name of the file under `config/`.
 pub(crate) const REQUEST_MODE_FILE: &str = "messageRequestMode.json";
@@ -31,14 +32,20 @@ impl RequestModeTable {
     }
 
     /// Sets a group's mode.
-    pub(crate) fn set(&self, mode: MessageRequestModeConfig) {
+    pub(crate) fn set(
+        &self,
+        mode: MessageRequestModeConfig,
+        by: &TableWriter<'_>,
+    ) -> Result<(), TableQuotaError> {
         {
-            let mut modes = lock(&self.modes);
-            lock(&self.journal).note(&name(&mode.topic, &mode.consumer_group));
+            let (mut modes, name) = (lock(&self.modes), name(&mode.topic, &mode.consumer_group));
+            by.admit(&[TableEntry::mode(&name)])?;
+            lock(&self.journal).note(&name);
             let groups = modes.message_request_mode_map.entry(mode.topic.clone()).or_default();
             groups.insert(mode.consumer_group.clone(), mode);
         }
         self.file.note_change();
+        Ok(())
     }
 
     /// Makes this table equal to the master's.

@@ -211,6 +211,11 @@ fn name(key: &str, queue: i32) -> String {
     format!("{key}{TOPIC_GROUP_SEPARATOR}{queue}")
 }
 
+/// The name of a queue's entry in the log.
+pub(crate) fn entry_name(GroupQueue { topic, group, queue }: GroupQueue<&str>) -> String {
+    name(&key(topic, group), queue)
+}
+
 /// The key of topic and group, and the queue id.
 fn parse(name: &str) -> Option<(&str, i32)> {
     let (key, queue) = name.rsplit_once(TOPIC_GROUP_SEPARATOR)?;

@@ -71,8 +71,8 @@ impl LockSimulation {
             let wanted: Vec<usize> =
                 (0..QUEUE_COUNT).filter(|&id| self.assigned[at][id] == client).collect();
             let asked = wanted.iter().map(|&id| queue(id)).collect();
-            let got = self.locks.take(
-                &super::QuotaOwner::User("ann".into()),
+            let (got, _) = self.locks.take(
+                &super::TableWriter::BROKER,
                 group,
                 asked,
                 &name(client),

@@ -8,32 +8,38 @@ fn queue(id: i32) -> MessageQueue {
     MessageQueue { topic: "T".into(), broker_name: "b".into(), queue_id: id }
 }
 
-fn user() -> super::QuotaOwner {
-    super::QuotaOwner::User("ann".into())
+fn take(
+    locks: &QueueLocks,
+    group: &str,
+    queues: Vec<MessageQueue>,
+    client: &str,
+    now: Millis,
+) -> Vec<MessageQueue> {
+    locks.take(&TableWriter::BROKER, group, queues, client, now).0
 }
 
 #[test]
 fn a_lock_is_refused_to_others_until_it_expires() {
     let locks = QueueLocks::default();
     let start = Millis(1_000);
-    assert_eq!(locks.take(&user(), "g", vec![queue(0)], "one", start), [queue(0)]);
-    assert!(locks.take(&user(), "g", vec![queue(0)], "two", start.plus(LOCK_TTL_MS)).is_empty());
+    assert_eq!(take(&locks, "g", vec![queue(0)], "one", start), [queue(0)]);
+    assert!(take(&locks, "g", vec![queue(0)], "two", start.plus(LOCK_TTL_MS)).is_empty());
     let expired = start.plus(LOCK_TTL_MS + 1);
-    assert_eq!(locks.take(&user(), "g", vec![queue(0)], "two", expired), [queue(0)]);
-    assert!(locks.take(&user(), "g", vec![queue(0)], "one", expired).is_empty());
+    assert_eq!(take(&locks, "g", vec![queue(0)], "two", expired), [queue(0)]);
+    assert!(take(&locks, "g", vec![queue(0)], "one", expired).is_empty());
 }
 
 #[test]
 fn groups_do_not_share_locks() {
     let locks = QueueLocks::default();
-    locks.take(&user(), "g", vec![queue(0)], "one", Millis(0));
-    assert_eq!(locks.take(&user(), "h", vec![queue(0)], "two", Millis(0)), [queue(0)]);
+    take(&locks, "g", vec![queue(0)], "one", Millis(0));
+    assert_eq!(take(&locks, "h", vec![queue(0)], "two", Millis(0)), [queue(0)]);
 }
 
 #[test]
 fn only_the_holder_gives_a_lock_back() {
     let locks = QueueLocks::default();
-    locks.take(&user(), "g", vec![queue(0)], "one", Millis(0));
+    take(&locks, "g", vec![queue(0)], "one", Millis(0));
     locks.give_back("g", &[queue(0)], "two");
     assert!(locks.any_live("g", Millis(1)));
     locks.give_back("g", &[queue(0)], "one");
@@ -43,7 +49,7 @@ fn only_the_holder_gives_a_lock_back() {
 #[test]
 fn expired_locks_are_forgotten_and_the_sweep_ends() {
     let locks = QueueLocks::default();
-    locks.take(&user(), "g", vec![queue(0)], "one", Millis(0));
+    take(&locks, "g", vec![queue(0)], "one", Millis(0));
     assert_eq!(locks.run_due(Millis(SWEEP_INTERVAL_MS)), Some(Millis(2 * SWEEP_INTERVAL_MS)));
     assert_eq!(locks.run_due(Millis(2 * SWEEP_INTERVAL_MS)), None);
 }
@@ -77,7 +83,7 @@ proptest! {
                 }
                 Step::Take { client, queue: id } => {
                     let granted =
-                        !locks.take(&user(), "g", vec![queue(id)], &client.to_string(), now).is_empty();
+                        !take(&locks, "g", vec![queue(id)], &client.to_string(), now).is_empty();
                     let free = holders.get(&id).is_none_or(|(holder, renewed)| {
                         *holder == client || now.since(*renewed) > LOCK_TTL_MS
                     });

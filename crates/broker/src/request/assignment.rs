@@ -169,10 +169,10 @@ pub(crate) fn set_mode(call: &RequestContext<'_>, request: Command) -> HandlerRe
     if !broker.tables.topics.contains(&mode.topic) {
         return Err(RequestError::NoTopic(mode.topic));
     }
-    if broker.find_group(&mode.consumer_group, now).is_none() {
+    if broker.find_group(&mode.consumer_group, &**call.peer, now)?.is_none() {
         return Err(RequestError::NoGroupForMode);
     }
-    broker.tables.modes.set(mode);
+    broker.tables.modes.set(mode, &call.table_writer())?;
     Ok(Command::success())
 }
 

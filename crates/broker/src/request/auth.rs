@@ -30,7 +30,13 @@ fn change(
     change: impl Fn(&AclTable) -> Result<AclTable, AclTableError>,
 ) -> HandlerResult {
     let RequestContext { broker, now, .. } = *call;
-    broker.tables.users.change_by_request(user, broker.is_master(), now, change)?;
+    broker.tables.users.change_by_request(
+        user,
+        broker.is_master(),
+        &call.table_writer(),
+        now,
+        change,
+    )?;
     Ok(Command::success())
 }
 

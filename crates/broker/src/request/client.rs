@@ -138,13 +138,14 @@ impl ClientHeartbeat {
 
     fn make_groups(&self, broker: &Broker, now: Millis) -> Result<(), RequestError> {
         let groups = self.consumers(broker).map(|consumer| consumer.group_name.as_str());
-        broker.tables.groups.make(groups, broker.settings.auto_create_groups(), now)?;
+        let by = &broker.table_writer(&*self.member.peer);
+        broker.tables.groups.make(groups, broker.settings.auto_create_groups(), by, now)?;
         let wanted = self.consumers(broker).filter_map(|consumer| {
             let config = broker.tables.groups.get(&consumer.group_name)?;
             retry_topic_wanted(broker, consumer, &config, self.is_short())
         });
         for config in wanted {
-            broker.tables.topics.ensure(config, now)?;
+            broker.tables.topics.ensure(config, by, now)?;
         }
         Ok(())
     }

@@ -9,6 +9,7 @@ use skua_protocol::{Command, Millis, RequestCode, names};
 use crate::broker::Broker;
 use crate::error::RequestError;
 use crate::stats::Traffic;
+use crate::tables::quota::TableWriter;
 use crate::topic_table::Topic;
 
 /// A handler's answer, or the reason why there is none.
@@ -34,6 +35,11 @@ impl RequestContext<'_> {
         if self.is_in_flight { Ok(()) } else { Err(RequestError::NoMaster) }
     }
 
+    /// Counts new entries of tables for the sender.
+    pub(super) fn table_writer(&self) -> TableWriter<'_> {
+        self.broker.table_writer(&**self.peer)
+    }
+
     /// Runs the rest of a handler on a thread that may wait for the disk.
     pub(crate) fn blocking(
         &self,
@@ -49,9 +55,19 @@ impl Broker {
     pub(super) fn find_group(
         &self,
         group: &str,
+        peer: &dyn Peer,
         now: Millis,
-    ) -> Option<Arc<SubscriptionGroupConfig>> {
-        self.tables.groups.find(group, self.settings.auto_create_groups(), now)
+    ) -> Result<Option<Arc<SubscriptionGroupConfig>>, RequestError> {
+        if let Some(there) = self.tables.groups.get(group) {
+            return Ok(Some(there));
+        }
+        let auto = self.settings.auto_create_groups();
+        Ok(self.tables.groups.find(group, auto, &self.table_writer(peer), now)?)
+    }
+
+    /// Counts new entries of tables for `peer`.
+    pub(super) fn table_writer(&self, peer: &dyn Peer) -> TableWriter<'_> {
+        TableWriter::of(&self.tables, &self.store, peer.holder())
     }
 
     /// Whether [`find_group`](Self::find_group) would create the group.

@@ -71,7 +71,7 @@ pub(crate) fn skip(call: &RequestContext<'_>, request: Command) -> HandlerResult
         return refused("it is stored in one record with a batch; reset the offset instead".into());
     }
     broker.tables.offsets.make_room(group, topic, std::iter::once(queue), || peer.holder())?;
-    let dead_letters = send_back::ensure(broker, dlq_topic_config(group), now)?;
+    let dead_letters = send_back::ensure(broker, dlq_topic_config(group), &**peer, now)?;
 
     let guard = broker.pop.lock_queue(key);
     if !broker.tables.topics.contains(topic) {

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use skua_protocol::service::ServiceOutcome;
-use skua_protocol::{Command, Millis};
+use skua_protocol::{Command, Millis, json};
 
+use super::context::{HandlerResult, RequestContext};
 use crate::broker::Broker;
 use crate::broker::deletion::DeletionBatch;
 use crate::broker::metadata_log::COMMIT_TIMEOUT_MS;
@@ -31,4 +32,10 @@ pub(super) fn serve(
         });
         deadline.limit(done).await.flatten().unwrap_or_else(|| RequestError::NotCommitted.answer())
     })))
+}
+
+pub(super) fn drop_failed(call: &RequestContext<'_>, _: Command) -> HandlerResult {
+    call.check_master()?;
+    let names = call.broker.deleter().drop_failed(call.now)?;
+    Ok(Command::success().with_body(json::to_vec(&names)))
 }

@@ -5,6 +5,7 @@ use skua_protocol::body::{PERM_READ, PERM_WRITE, TopicConfig};
 use skua_protocol::header::ExtFields;
 use skua_protocol::{RequestCode, ResponseCode};
 
+use crate::tables::quota::TableWriter;
 use crate::test_broker::TestBroker;
 
 /// Requests with the fields that they need.
@@ -63,7 +64,7 @@ fn broker() -> TestBroker {
     }
     test.broker.queues().tell_store_topic_kinds();
     let group = skua_protocol::body::SubscriptionGroupConfig::new("g");
-    test.broker.tables.groups.update(vec![group], test.now).expect("saved");
+    test.broker.tables.groups.update(vec![group], &TableWriter::BROKER, test.now).expect("saved");
     test
 }
 

@@ -34,7 +34,7 @@ fn update_all(call: &RequestContext<'_>, configs: Vec<SubscriptionGroupConfig>) 
         broker.deletions.check_group_stays(&config.group_name)?;
     }
     let has_marker = configs.iter().any(|it| it.group_name.starts_with(names::DRAIN_GROUP_PREFIX));
-    broker.tables.change_groups(now, |groups| groups.update(configs, now))?;
+    broker.tables.change_groups(now, |groups| groups.update(configs, &call.table_writer(), now))?;
     // A power cut must not open a broker that its operator takes for drained.
     if has_marker && broker.metadata_log().log_tables(now) {
         broker.store.flush_now()?;
@@ -46,7 +46,7 @@ fn update_all(call: &RequestContext<'_>, configs: Vec<SubscriptionGroupConfig>) 
 pub(crate) fn get(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let RequestContext { broker, now, .. } = *call;
     let header: GetSubscriptionGroupConfig = request.header()?;
-    match broker.find_group(&header.group, now) {
+    match broker.find_group(&header.group, &**call.peer, now)? {
         Some(config) => Ok(Command::success().with_body(json::to_vec(&*config))),
         None => Err(RequestError::NoGroupConfig(header.group.to_string())),
     }
@@ -120,7 +120,7 @@ pub(crate) fn forbidden(call: &RequestContext<'_>, request: Command) -> HandlerR
         names::check_group(&group)?;
         names::check_topic(&topic)?;
         call.broker.deletions.check_group_stays(&group)?;
-        groups.set_readable(&group, &topic, readable, now);
+        groups.set_readable(&group, &topic, readable, &call.table_writer(), now)?;
     }
     let body = GroupForbidden {
         group: group.to_string(),

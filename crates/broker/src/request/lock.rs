@@ -7,13 +7,14 @@ use skua_protocol::{Command, RequestCode, json};
 use super::context::{HandlerResult, RequestContext};
 use crate::broker::Broker;
 use crate::error::RequestError;
+use crate::tables::quota::TableWriter;
 
 /// The body of a lock request, if it can be read.
 fn asks(request: &Command) -> Option<LockBatch> {
     json::from_slice(&request.body).ok()
 }
 
-/// Always succeeds. The answer has the queues whose lock was granted.
+/// The answer has the queues whose lock was granted. It is an error only if there was no room for any.
 pub(crate) fn take(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let RequestContext { broker, now, .. } = *call;
     let LockBatch { client_id, consumer_group, mq_set, .. } = json::from_slice(&request.body)?;
@@ -23,8 +24,11 @@ pub(crate) fn take(call: &RequestContext<'_>, request: Command) -> HandlerResult
         }
     }
     let queues = mq_set.into_iter().collect();
-    let (holder, at) = (call.peer.holder(), broker.runtime.monotonic(now));
-    let locked = broker.tables.locks.take(&holder, &consumer_group, queues, &client_id, at);
+    let (by, at) = (call.table_writer(), broker.runtime.monotonic(now));
+    let (locked, refusal) = broker.tables.locks.take(&by, &consumer_group, queues, &client_id, at);
+    if let Some(refusal) = refusal.filter(|_| locked.is_empty()) {
+        return Err(refusal.into());
+    }
     broker.scheduler().wake_to_log_tables(now);
     let locked = locked.into_iter().collect();
     Ok(Command::success().with_body(json::to_vec(&LockBatchResponse { locked })))
@@ -46,7 +50,8 @@ pub(super) fn copy_from_master(
         locks.give_back(&group, &Vec::from_iter(mq_set), &client_id);
     } else if let Ok(LockBatchResponse { locked }) = json::from_slice(&answer.body) {
         let now = broker.runtime.monotonic(broker.clock.now());
-        locks.take(holder, &group, Vec::from_iter(locked), &client_id, now);
+        let by = TableWriter::of(&broker.tables, &broker.store, holder.clone());
+        locks.take(&by, &group, Vec::from_iter(locked), &client_id, now);
     }
 }
 

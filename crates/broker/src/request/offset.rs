@@ -271,7 +271,7 @@ pub(crate) fn clone_group(call: &RequestContext<'_>, request: Command) -> Handle
         }
         let queues = offsets.iter().map(|(queue, _)| *queue);
         broker.tables.offsets.make_room(to, &topic, queues, || peer.holder())?;
-        broker.find_group(to, now);
+        broker.find_group(to, &**peer, now)?;
         broker.tables.offsets.clone_group(from, to, &topic);
     }
     broker.scheduler().wake_to_save_offsets(now);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use skua_protocol::body::{EXPRESSION_TAG, ReadAnswer, SUBSCRIBE_ALL, SubscriptionGroupConfig};
+use skua_protocol::quota::QuotaOwner;
 use skua_protocol::request::{PopMessage, PopMessageResponse};
 use skua_protocol::service::{Peer, ServiceOutcome};
 use skua_protocol::{Command, Millis, names};
@@ -21,10 +22,10 @@ use crate::error::{QueueUnavailable, RequestError};
 use crate::filter::{MessageFilter, SubscriptionTooLong};
 use crate::group_queue::GroupQueue;
 use crate::long_poll::{PollOwner, SuspendedRequest, WakeReason};
+use crate::pop::INVISIBLE_MS_MAX;
 use crate::pop::polls::{ANY_QUEUE_ID, PollLimits, PopLongPolls, PopPollId};
 use crate::pop::receipt::{retry_topic_v1, retry_topic_v2};
 use crate::pop::record::CHECK_POINT_MESSAGES_MAX;
-use crate::pop::{INVISIBLE_MS_MAX, PENDING_CHECK_POINTS_MAX};
 use crate::sql92::consumer_filters;
 use crate::topic_table::Topic;
 use attempt::{PopAttempt, attempt};
@@ -44,6 +45,7 @@ const BUSY_ATTEMPTS_MAX: u32 = 5;
 
 /// A checked pop. It may wait for a long time, so it keeps no part of the request's frame.
 struct PopRequest {
+    holder: QuotaOwner,
     group: Arc<SubscriptionGroupConfig>,
     topic: Arc<Topic>,
     /// `None`: all queues.
@@ -141,7 +143,7 @@ pub(crate) fn check_room(
     }
     Err(RequestError::TooManyCheckPoints {
         pending: broker.pop.pending(),
-        limit: PENDING_CHECK_POINTS_MAX,
+        limit: broker.pop.pending_max,
     })
 }
 
@@ -193,7 +195,7 @@ pub(crate) fn check_topic_and_group(
         return Err(RequestError::PullQueue { queue, topic, queues, peer });
     }
     let config = broker
-        .find_group(group, now)
+        .find_group(group, &**peer, now)?
         .ok_or_else(|| RequestError::NoGroupToPull(names::shown(group)))?;
     if !config.consume_enable {
         return Err(RequestError::GroupNotReadable(group.to_owned()));
@@ -243,6 +245,7 @@ fn check(
     broker.tables.offsets.note_pop_request(of_group, of_topic, queues, read);
     let deadline = poll_deadline(broker, header.born_time, header.poll_time, now);
     Ok(PopRequest {
+        holder: peer.holder(),
         queue: (header.queue_id >= 0).then_some(header.queue_id),
         max_messages: usize::try_from(header.max_msg_nums).unwrap_or(0),
         invisible_time: header.invisible_time,

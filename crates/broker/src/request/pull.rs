@@ -230,7 +230,7 @@ fn check(
     }
     let name = &*header.consumer_group;
     let group = broker
-        .find_group(name, now)
+        .find_group(name, &**peer, now)?
         .ok_or_else(|| RequestError::NoGroupToPull(names::shown(name)))?;
     if !group.consume_enable {
         return Err(RequestError::GroupNotReadable(name.to_owned()));

@@ -12,6 +12,7 @@ use skua_protocol::service::{Peer, Service};
 use skua_protocol::{Command, RequestCode as Code};
 
 use crate::broker::scheduler::LINGER_MS;
+use crate::tables::quota::TableWriter;
 use crate::test_broker::{PendingResponse, TestBroker};
 use crate::test_peer::TestPeer;
 
@@ -51,9 +52,19 @@ impl ScaleFixture {
         let test = TestBroker::with(conf);
         let mut made = Self { test, peers, waiting: Vec::new(), halves: Vec::new() };
         let topics = (0..size).map(|nth| TopicConfig::new(format!("T{nth}"), 1, 6)).collect();
-        made.test.broker.tables.topics.update(topics, made.test.now).expect("valid");
+        made.test
+            .broker
+            .tables
+            .topics
+            .update(topics, &TableWriter::BROKER, made.test.now)
+            .expect("valid");
         for nth in 0..size {
-            made.test.broker.tables.groups.find(&format!("G{nth}"), AUTO_CREATE, made.test.now);
+            made.test
+                .broker
+                .tables
+                .groups
+                .find(&format!("G{nth}"), AUTO_CREATE, &TableWriter::BROKER, made.test.now)
+                .expect("room");
             add.iter().for_each(|add| add(&mut made, nth));
         }
         made.test.run_timer();

@@ -17,6 +17,7 @@ use skua_protocol::record::{
     FLAG_INNER_BATCH, FLAG_MULTI_TAGS, FLAG_TRANSACTION_COMMIT, FLAG_TRANSACTION_MASK, NewRecord,
 };
 use skua_protocol::request::{SendHeader, SendResponseHeader};
+use skua_protocol::service::Peer;
 use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode};
 use skua_store::{AppendError, AppendReceipt};
@@ -65,22 +66,23 @@ const NEW_TOPIC_TYPES: [&str; 5] = ["FIFO", "DELAY", "TRANSACTION", "LITE", "PRI
 pub(crate) fn send(call: &RequestContext<'_>, request: Command) -> ServiceOutcome {
     let RequestContext { broker, peer, now, code, is_in_flight } = *call;
     let from = sender(&**peer, &request);
-    let attempt = move |broker: &Arc<Broker>, request: &Command, on_connection| {
-        match (SendRequest { broker, from, code, request, now, is_in_flight, on_connection }).run()
+    let attempt = move |broker: &Arc<Broker>, peer: &dyn Peer, request: &Command, on_connection| {
+        match (SendRequest { broker, peer, from, code, request, now, is_in_flight, on_connection })
+            .run()
         {
             Ok(outcome) => Some(outcome),
             Err(SendAbort::Error(error)) => Some(ServiceOutcome::Reply(refuse(broker, &error))),
             Err(SendAbort::NeedsDisk) => None,
         }
     };
-    if let Some(outcome) = attempt(broker, &request, true) {
+    if let Some(outcome) = attempt(broker, &**peer, &request, true) {
         return outcome;
     }
-    let broker = broker.clone();
+    let (broker, peer) = (broker.clone(), peer.clone());
     ServiceOutcome::Blocking(Box::new(move || {
         // Only a send on a connection's thread can lack an outcome.
         let failed = || ServiceOutcome::Reply(Command::response(ResponseCode::SystemError));
-        attempt(&broker, &request, false).unwrap_or_else(failed)
+        attempt(&broker, &*peer, &request, false).unwrap_or_else(failed)
     }))
 }
 
@@ -100,6 +102,7 @@ pub(crate) fn trace_text(settings: &Settings) -> &'static str {
 /// One request that sends messages.
 pub(super) struct SendRequest<'a> {
     pub(super) broker: &'a Arc<Broker>,
+    peer: &'a dyn Peer,
     pub(super) from: SocketAddr,
     code: RequestCode,
     pub(super) request: &'a Command,
@@ -266,11 +269,12 @@ impl SendRequest<'_> {
         };
         let topics = &self.broker.tables.topics;
         let auto_create = settings.broker.auto_create_topic_enable;
-        let mut made = topics.auto_create(asked, auto_create, self.now)?;
+        let by = &self.broker.table_writer(self.peer);
+        let mut made = topics.auto_create(asked, auto_create, by, self.now)?;
         if made.is_none() && retry {
             let group = &header.topic[RETRY_PREFIX.len()..];
             let unit = header.unit_mode == Some(true);
-            made = Some(topics.ensure(retry_topic_config(group, 1, unit), self.now)?);
+            made = Some(topics.ensure(retry_topic_config(group, 1, unit), by, self.now)?);
         }
         match made {
             Some((topic, _)) => Ok(topic),
@@ -464,7 +468,7 @@ impl SendRequest<'_> {
         if broker.would_create_group(group) && self.on_connection {
             return Err(SendAbort::NeedsDisk);
         }
-        let Some(config) = broker.find_group(group, self.now) else {
+        let Some(config) = broker.find_group(group, self.peer, self.now)? else {
             return Err(RequestError::NoGroupToSend(group.to_owned()).into());
         };
         let limit =
@@ -477,7 +481,7 @@ impl SendRequest<'_> {
         if self.on_connection && !broker.tables.topics.contains(&wanted.topic_name) {
             return Err(SendAbort::NeedsDisk);
         }
-        Ok(Some(send_back::ensure(broker, wanted, self.now)?))
+        Ok(Some(send_back::ensure(broker, wanted, self.peer, self.now)?))
     }
 
     fn check_message(

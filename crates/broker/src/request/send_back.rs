@@ -7,6 +7,7 @@ use skua_protocol::names::{self, SCHEDULE_TOPIC};
 use skua_protocol::properties::{self, Properties, PropertiesEditor};
 use skua_protocol::record::{FLAG_INNER_BATCH, NewRecord, Record};
 use skua_protocol::request::ConsumerSendMsgBack;
+use skua_protocol::service::Peer;
 use skua_protocol::{Command, Millis, PhysicalOffset};
 
 use super::context::{HandlerResult, RequestContext};
@@ -25,7 +26,7 @@ pub(crate) fn send_back(call: &RequestContext<'_>, request: Command) -> HandlerR
     let RequestContext { broker, peer, now, .. } = *call;
     let header: ConsumerSendMsgBack = request.header()?;
     let group = &*header.group;
-    let Some(config) = broker.find_group(group, now) else {
+    let Some(config) = broker.find_group(group, &**peer, now)? else {
         return Err(RequestError::NoGroupToSend(group.to_owned()));
     };
     if !broker.may_write() {
@@ -36,8 +37,12 @@ pub(crate) fn send_back(call: &RequestContext<'_>, request: Command) -> HandlerR
         return Ok(Command::success());
     }
     let unit = header.unit_mode == Some(true);
-    let retry =
-        ensure(broker, retry_topic_config(group, config.retry_queue_nums.get(), unit), now)?;
+    let retry = ensure(
+        broker,
+        retry_topic_config(group, config.retry_queue_nums.get(), unit),
+        &**peer,
+        now,
+    )?;
     if !retry.config.is_writable() {
         return Err(RequestError::TopicNotWritable(retry.config.topic_name.clone()));
     }
@@ -71,7 +76,7 @@ pub(crate) fn send_back(call: &RequestContext<'_>, request: Command) -> HandlerR
     let dead = record.reconsume_times() >= limit || header.delay_level < 0;
     let (topic, queue, level) = if dead {
         remove_further_queues(&mut message);
-        let topic = ensure(broker, dlq_topic_config(group), now)?;
+        let topic = ensure(broker, dlq_topic_config(group), &**peer, now)?;
         (topic, broker.round_robin.next_queue(DLQ_QUEUES), 0)
     } else {
         let level = match header.delay_level {
@@ -139,13 +144,14 @@ pub(super) fn remove_further_queues(message: &mut PropertiesEditor) {
 pub(super) fn ensure(
     broker: &Broker,
     wanted: skua_protocol::body::TopicConfig,
+    peer: &dyn Peer,
     now: Millis,
 ) -> Result<Arc<Topic>, RequestError> {
     if let Some(there) = broker.tables.topics.get(&wanted.topic_name) {
         broker.tables.topics.note_use(&there);
         return Ok(there);
     }
-    Ok(broker.tables.topics.ensure(wanted, now)?.0)
+    Ok(broker.tables.topics.ensure(wanted, &broker.table_writer(peer), now)?.0)
 }
 
 #[cfg(test)]

@@ -21,6 +21,7 @@ use crate::broker::Broker;
 use crate::error::RequestError;
 use crate::group_queue::GroupQueue;
 use crate::static_topics::{Item, Mapping, item_of, next_item};
+use crate::tables::quota::TableEntry;
 
 /// Creates or changes this broker's part of a static topic.
 pub(crate) fn update(call: &RequestContext<'_>, request: Command) -> HandlerResult {
@@ -42,9 +43,11 @@ pub(crate) fn update(call: &RequestContext<'_>, request: Command) -> HandlerResu
         topic_sys_flag: header.topic_sys_flag.unwrap_or(0),
         ..TopicConfig::new(topic, header.read_queue_nums, header.perm)
     };
-    broker.tables.topics.update(vec![config], now)?;
+    let by = &call.table_writer();
+    by.check(&[TableEntry::mapping(&mapping)])?;
+    broker.tables.topics.update(vec![config], by, now)?;
     broker.queues().tell_store_topic_kinds();
-    broker.tables.static_topics.set(mapping, now);
+    broker.tables.static_topics.set(mapping, by, now)?;
     Ok(Command::success())
 }
 

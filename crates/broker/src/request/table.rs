@@ -10,9 +10,9 @@ use super::handler_spec::{
     HandlerSpec, HandlerThread, LogicalQueue, Promise, QueueOperation, RateLimitClass, ServedBy,
 };
 use super::{
-    ack, assignment, auth, clean, client, config, dead_letters, fetching, group, ha, lite, lock,
-    maintenance, notification, offset, pop, pull, query, recall, refusals, relay, runtime, send,
-    send_back, static_topic, stats, summaries, timer, to_client, topic, transaction,
+    ack, assignment, auth, clean, client, config, dead_letters, deletion, fetching, group, ha,
+    lite, lock, maintenance, notification, offset, pop, pull, query, recall, refusals, relay,
+    runtime, send, send_back, static_topic, stats, summaries, timer, to_client, topic, transaction,
 };
 use crate::broker::Broker;
 use crate::pop::receipt::is_of_ordered;
@@ -159,6 +159,7 @@ table! {
     UpdateAndCreateStaticTopic => static_topic::update, Blocking, Replica, Tables, Counted [Topic];
     DeleteTopicInBroker => topic::delete, Blocking, Master, Tables, Counted [Topic];
     DeleteTopicInBrokerList => topic::delete_list, Blocking, Master, Tables, Counted [DeletedTopics];
+    DropDeletions => deletion::drop_failed, Blocking, Master, Tables, Counted [Files("drop failed deletions")];
     GetTopicConfig => topic::get, Inline, Anyone, Nothing, Counted;
     GetAllTopicConfig => topic::get_all, Blocking, Anyone, CopiedTable, Counted;
     GetSystemTopicListFromBroker => topic::system_list, Inline, Anyone, Nothing, Counted;

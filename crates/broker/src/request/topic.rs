@@ -23,6 +23,7 @@ use crate::broker::deletion::DeletionBatch;
 use crate::client::sender;
 use crate::error::RequestError;
 use crate::static_topics::Mapping;
+use crate::tables::quota::{Table, TableEntry};
 use crate::topic_table::attributes::{
     self, MESSAGE_TYPE, MESSAGE_TYPE_MIXED, RESERVE_TIME_ATTRIBUTE,
 };
@@ -112,7 +113,7 @@ fn change(
     if configs.iter().all(same) {
         return Ok(Command::success());
     }
-    broker.tables.topics.update_some(configs, only_existing, now)?;
+    broker.tables.topics.update_some(configs, only_existing, &call.table_writer(), now)?;
     broker.queues().tell_store_topic_kinds();
     Ok(Command::success())
 }
@@ -155,8 +156,8 @@ pub(super) fn check_deletions(name: &'static str, count: usize) -> Result<(), Re
 }
 
 /// Deletes nothing if one name is refused.
-fn delete_all(call: &RequestContext<'_>, request: &Command, topics: &[&str]) -> HandlerOutcome {
-    for topic in topics {
+fn delete_all(call: &RequestContext<'_>, request: &Command, names: &[&str]) -> HandlerOutcome {
+    for topic in names {
         if topic.trim().is_empty() {
             return Err(RequestError::BlankTopic);
         }
@@ -168,7 +169,13 @@ fn delete_all(call: &RequestContext<'_>, request: &Command, topics: &[&str]) -> 
         check_not_system(call.broker, topic)?;
         check_shared(call, request, topic, &[Action::Delete])?;
     }
-    let mut topics: BTreeSet<_> = topics.iter().map(|topic| (*topic).to_owned()).collect();
+    let mut topics: BTreeSet<_> = names.iter().map(|topic| (*topic).to_owned()).collect();
+    // The log keeps each deletion. Only that of an unknown name takes more room than it frees.
+    let (by, entry) = (call.table_writer(), |topic| TableEntry::new(Table::Deletions, topic, 0));
+    let (known, unknown): (Vec<&str>, Vec<&str>) =
+        names.iter().partition(|topic| call.broker.tables.topics.has_entry(topic));
+    by.admit(&Vec::from_iter(unknown.into_iter().map(entry)))?;
+    known.into_iter().for_each(|topic| by.charge(&entry(topic)));
     topics.extend(call.broker.deleter().pop_retry_topics(&topics, &[].into()));
     deletion::serve(call.broker, DeletionBatch { topics, ..DeletionBatch::default() }, call.now)
 }

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use skua_protocol::Millis;
 use skua_protocol::body::{EXPRESSION_SQL92, SubscriptionData};
+use skua_protocol::memory::MemoryBudget;
 use skua_protocol::properties::Properties;
 use skua_protocol::quota::{FairQuota, QuotaOwner, QuotaPermit};
 
@@ -83,16 +84,13 @@ impl FilterData {
     }
 }
 
-/// Maximum memory of all filters, including dead ones, in bytes. One user alone can use most of it.
-const FILTER_BYTES_MAX: u64 = 64 << 20;
-
 /// Why a subscription has no filter.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FilterRegisterError {
     #[error(
-        "the filters of this user have {own} bytes already, and those of all users {taken} of {FILTER_BYTES_MAX}"
+        "the filters of this user have {own} bytes already, and those of all users {taken} of {limit}"
     )]
-    Full { own: u64, taken: u64 },
+    Full { own: u64, taken: u64, limit: u64 },
     #[error("{0}")]
     Syntax(String),
 }
@@ -121,14 +119,23 @@ impl GroupIndex {
 
 pub struct ConsumerFilters {
     bloom: BloomFilter,
+    /// Maximum memory of all filters, including dead ones. One user alone can use most of it.
+    bytes_max: u64,
     topics: BTreeMap<String, TopicFilters>,
     index: GroupIndex,
     has_changed: bool,
 }
 
 impl ConsumerFilters {
-    pub fn new(bloom: BloomFilter) -> Self {
-        Self { bloom, topics: BTreeMap::new(), index: GroupIndex::default(), has_changed: false }
+    pub fn new(bloom: BloomFilter, budget: MemoryBudget) -> Self {
+        let bytes_max = budget.filters() as u64;
+        Self {
+            bloom,
+            bytes_max,
+            topics: BTreeMap::new(),
+            index: GroupIndex::default(),
+            has_changed: false,
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -196,13 +203,13 @@ impl ConsumerFilters {
                 return Ok(());
             }
         }
-        if !self.index.memory.has_room(FILTER_BYTES_MAX, by, 1) {
+        if !self.index.memory.has_room(self.bytes_max, by, 1) {
             self.clean(0, now);
         }
-        if !self.index.memory.has_room(FILTER_BYTES_MAX, by, 1) {
+        if !self.index.memory.has_room(self.bytes_max, by, 1) {
             let (taken, own) = self.index.memory.taken_and_own(by);
             self.remove(topic, group);
-            return Err(FilterRegisterError::Full { own, taken });
+            return Err(FilterRegisterError::Full { own, taken, limit: self.bytes_max });
         }
         let compiled = match compile(expression_type, sub_string) {
             Ok(compiled) => compiled,

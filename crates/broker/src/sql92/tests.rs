@@ -1,5 +1,6 @@
 use serde_json::Value;
 use skua_protocol::body::{EXPRESSION_SQL92, SubscriptionData};
+use skua_protocol::memory::MemoryBudget;
 use skua_protocol::properties::Properties;
 use skua_protocol::quota::QuotaOwner;
 use skua_protocol::{Millis, json};
@@ -179,7 +180,7 @@ fn sql(topic: &str, expression: &str, version: i64) -> SubscriptionData {
 }
 
 fn registered(subscriptions: &[SubscriptionData], now: i64) -> ConsumerFilters {
-    let mut filters = ConsumerFilters::new(bloom());
+    let mut filters = ConsumerFilters::new(bloom(), MemoryBudget::UNLIMITED);
     register(&mut filters, "g", subscriptions, now);
     filters
 }
@@ -194,7 +195,7 @@ const JAVA_FILE: &[u8] = include_bytes!("fixtures/consumerFilter.json");
 
 #[test]
 fn a_file_of_java_is_read_and_written_as_it_is() {
-    let mut filters = ConsumerFilters::new(bloom());
+    let mut filters = ConsumerFilters::new(bloom(), MemoryBudget::UNLIMITED);
     filters.load(json::from_trusted(JAVA_FILE).expect("Java's file"), Millis(0));
     let data = filters.get("TopicA", "CG_sql").expect("Java's group");
     assert!(data.is_dead());
@@ -210,7 +211,10 @@ fn a_file_of_java_is_read_and_written_as_it_is() {
 
 #[test]
 fn a_file_for_bit_maps_of_other_measures_is_dropped() {
-    let mut filters = ConsumerFilters::new(BloomFilter::new(20, 32).expect("measures in range"));
+    let mut filters = ConsumerFilters::new(
+        BloomFilter::new(20, 32).expect("measures in range"),
+        MemoryBudget::UNLIMITED,
+    );
     filters.load(json::from_trusted(JAVA_FILE).expect("Java's file"), Millis(0));
     assert!(filters.get("TopicA", "CG_sql").is_none());
 }
@@ -219,7 +223,7 @@ fn a_file_for_bit_maps_of_other_measures_is_dropped() {
 fn filters_of_a_file_are_dead_until_their_group_is_back() {
     let subscriptions = [sql("T", "a = 1", 5)];
     let file = json::to_vec(&registered(&subscriptions, 1_000_000).copy_if_changed());
-    let mut filters = ConsumerFilters::new(bloom());
+    let mut filters = ConsumerFilters::new(bloom(), MemoryBudget::UNLIMITED);
     filters.load(json::from_trusted(&file).expect("our own file"), Millis(2_000_000));
     let dead_time = filters.get("T", "g").expect("the filter").dead_time;
     assert_eq!(dead_time, Millis(1_970_000));
@@ -271,7 +275,7 @@ fn filters_that_nobody_subscribes_to_die_and_are_cleaned_later() {
 
 #[test]
 fn a_user_with_too_many_filters_leaves_room_for_others() {
-    let mut filters = ConsumerFilters::new(bloom());
+    let mut filters = ConsumerFilters::new(bloom(), MemoryBudget::UNLIMITED);
     let expression = vec!["a = 1"; 5_000].join(" OR ");
     let many: Vec<_> = (0..200).map(|id| sql(&format!("T{id}"), &expression, 1)).collect();
     register(&mut filters, "g", &many, 10);
@@ -296,7 +300,10 @@ fn subscriptions_by_tags_have_no_filter() {
 
 #[test]
 fn bit_maps_tell_which_groups_took_a_message() {
-    let mut filters = ConsumerFilters::new(BloomFilter::new(1, 32).expect("measures in range"));
+    let mut filters = ConsumerFilters::new(
+        BloomFilter::new(1, 32).expect("measures in range"),
+        MemoryBudget::UNLIMITED,
+    );
     register(&mut filters, "g1", &[sql("T", "a = 1", 1)], 10);
     register(&mut filters, "g2", &[sql("T", "a = 2", 1)], 10);
     let map = filters.bit_map("T", Properties::new("a\u{1}1")).expect("a filtered topic");

@@ -41,7 +41,9 @@ fn an_offset_lies_in_the_item_that_began_last_before_it() {
 fn mappings_may_grow_and_not_change() {
     let table = open(&memory_files());
     let put = |mapping: Mapping, force| {
-        table.check("S", &mapping, force).map(|()| table.set(mapping, Millis(1)))
+        table
+            .check("S", &mapping, force)
+            .map(|()| table.set(mapping, &TableWriter::BROKER, Millis(1)))
     };
     put(mapping(5, vec![item(0, "b1", 0, -1)]), false).expect("new");
     let refused = |mapping| put(mapping, false).expect_err("refused").to_string();
@@ -73,7 +75,7 @@ fn the_file_is_javas() {
     let table = open(&files);
     assert_eq!(table.version().timestamp, 7);
     assert_eq!(table.get("S").expect("there").hosted_queues[&0][0].generation, 3);
-    table.set(mapping(10, vec![item(0, "b1", 0, -1)]), Millis(8));
+    table.set(mapping(10, vec![item(0, "b1", 0, -1)]), &TableWriter::BROKER, Millis(8));
     table.export().expect("memory");
     let again = open(&files);
     assert_eq!(again.all(), table.all());

@@ -1,6 +1,7 @@
 mod deleted_topics;
 mod elections;
 mod failed_deletions;
+mod quota;
 
 use std::task::Poll;
 
@@ -21,6 +22,7 @@ use crate::broker::scheduler::LINGER_MS;
 use crate::group_queue::GroupQueue;
 use crate::role::Role;
 use crate::tables::METADATA_QUEUE_ID;
+use crate::tables::quota::TableWriter;
 use crate::test_broker::{TestBroker, poll, ready};
 
 const MEMBER: &str = "enableDLegerCommitLog=true\ndLegerPeers=n0-h:1\ndLegerSelfId=n0\n";
@@ -151,7 +153,7 @@ fn changes_that_no_answer_waits_for_share_a_record_and_reach_the_followers() {
         leader.now,
     );
     let groups = ["kept", "dropped"].map(SubscriptionGroupConfig::new).to_vec();
-    leader.broker.tables.groups.update(groups, leader.now).expect("saved");
+    leader.broker.tables.groups.update(groups, &TableWriter::BROKER, leader.now).expect("saved");
     let before = records_in(&leader.store);
     leader.run_after(LINGER_MS);
     agree(&leader.store);
@@ -162,7 +164,7 @@ fn changes_that_no_answer_waits_for_share_a_record_and_reach_the_followers() {
 
     leader.broker.tables.offsets.remove_topic("Gone");
     leader.broker.tables.groups.remove("dropped", leader.now);
-    leader.broker.tables.groups.set_readable("kept", "T", false, leader.now);
+    leader.broker.tables.groups.set_readable("kept", "T", false, &TableWriter::BROKER, leader.now);
     leader.broker.scheduler().wake_to_save_offsets(leader.now);
     leader.run_after(LINGER_MS);
     agree(&leader.store);

@@ -28,14 +28,22 @@ fn the_systems_topics_are_those_a_java_broker_registers() {
 fn a_topic_made_by_its_first_send_inherits_and_is_exported() {
     let files = memory_files();
     let table = open(&files);
-    let (topic, made) = table.auto_create(asked("T", 4), true, NOW).expect("saved").expect("made");
+    let (topic, made) = table
+        .auto_create(asked("T", 4), true, &TableWriter::BROKER, NOW)
+        .expect("saved")
+        .expect("made");
     assert!(made);
     assert_eq!(topic.config, TopicConfig::new("T", 4, 6));
-    let (topic, made) =
-        table.auto_create(asked("U", 100), true, NOW).expect("saved").expect("made");
+    let (topic, made) = table
+        .auto_create(asked("U", 100), true, &TableWriter::BROKER, NOW)
+        .expect("saved")
+        .expect("made");
     assert!(made);
     assert_eq!(topic.config.write_queue_nums, 8, "no more queues than the template has");
-    let (_, made) = table.auto_create(asked("T", 1), true, NOW).expect("saved").expect("there");
+    let (_, made) = table
+        .auto_create(asked("T", 1), true, &TableWriter::BROKER, NOW)
+        .expect("saved")
+        .expect("there");
     assert!(!made);
     table.export().expect("memory");
     assert!(open(&files).contains("T"));
@@ -44,7 +52,9 @@ fn a_topic_made_by_its_first_send_inherits_and_is_exported() {
 #[test]
 fn nothing_is_inherited_where_that_is_not_allowed() {
     let table = open(&memory_files());
-    let none = |asked, enabled| table.auto_create(asked, enabled, NOW).expect("no file").is_none();
+    let none = |asked, enabled| {
+        table.auto_create(asked, enabled, &TableWriter::BROKER, NOW).expect("no file").is_none()
+    };
     assert!(none(asked("T", 4), false));
     assert!(none(AutoCreateTopic { template: "BenchmarkTest", ..asked("T", 4) }, true));
     assert!(none(AutoCreateTopic { template: "NoSuchTopic", ..asked("T", 4) }, true));
@@ -55,7 +65,7 @@ fn nothing_is_inherited_where_that_is_not_allowed() {
 fn changes_are_told_once_and_carry_the_version() {
     let table = open(&memory_files());
     let before = table.version();
-    table.auto_create(asked("T", 4), true, Millis(2_000)).expect("saved");
+    table.auto_create(asked("T", 4), true, &TableWriter::BROKER, Millis(2_000)).expect("saved");
     let (version, topics) = table.take_unregistered();
     let topics = topics.expect("not all have changed");
     assert_eq!(version.counter, before.counter + 1);
@@ -72,7 +82,9 @@ fn an_update_with_one_bad_attribute_changes_nothing() {
         attributes: [("+nonsense".to_owned(), "1".to_owned())].into(),
         ..TopicConfig::new("U", 1, 6)
     };
-    assert!(table.update(vec![TopicConfig::new("T", 1, 6), bad], NOW).is_err());
+    assert!(
+        table.update(vec![TopicConfig::new("T", 1, 6), bad], &TableWriter::BROKER, NOW).is_err()
+    );
     assert!(!table.contains("T") && !table.contains("U"));
 }
 
@@ -83,8 +95,8 @@ fn attributes_are_kept_over_updates_that_do_not_name_them() {
         attributes: [("+message.type".to_owned(), "DELAY".to_owned())].into(),
         ..TopicConfig::new("T", 4, 6)
     };
-    table.update(vec![with], NOW).expect("known");
-    table.update(vec![TopicConfig::new("T", 8, 6)], NOW).expect("plain");
+    table.update(vec![with], &TableWriter::BROKER, NOW).expect("known");
+    table.update(vec![TopicConfig::new("T", 8, 6)], &TableWriter::BROKER, NOW).expect("plain");
     let topic = table.get("T").expect("made");
     assert_eq!(topic.config.write_queue_nums, 8);
     assert_eq!(topic.config.attributes["message.type"], "DELAY");
@@ -94,7 +106,9 @@ fn attributes_are_kept_over_updates_that_do_not_name_them() {
 fn the_file_is_javas_and_survives_a_restart() {
     let files = memory_files();
     let table = open(&files);
-    table.update(vec![TopicConfig::new("T", 2, 4)], Millis(5)).expect("saved");
+    table
+        .update(vec![TopicConfig::new("T", 2, 4)], &TableWriter::BROKER, Millis(5))
+        .expect("saved");
     table.export().expect("memory");
     let text = files.read("topics.json").expect("memory").expect("written");
     let text = String::from_utf8(text).expect("JSON");
@@ -118,6 +132,7 @@ fn a_stored_topic_of_billions_of_queues_has_as_many_as_a_topic_may() {
     let table = open(&files);
     assert_eq!(table.get("Wide").expect("there").config.read_queue_nums, QueueCount::MAX);
     let again = TopicConfig::new("Wide", QueueCount::MAX + 1, 6);
-    let refused = table.update(vec![again], NOW).expect_err("too many queues");
+    let refused =
+        table.update(vec![again], &TableWriter::BROKER, NOW).expect_err("too many queues");
     assert_eq!(refused.to_string(), "readQueueNums cannot be 4097, accepted: at most 4096");
 }

@@ -13,6 +13,7 @@ use skua_protocol::record::RecordError;
 use skua_store::{AppendError, DiskError, ReadError};
 
 use crate::files::SaveError;
+use crate::topic_table::UpdateError;
 
 /// Why the work on transactions, or the work of an acting slave, has stopped for now.
 #[derive(Debug, thiserror::Error)]
@@ -25,6 +26,8 @@ pub enum TransactionError {
     Record(#[from] RecordError),
     #[error(transparent)]
     Save(#[from] SaveError),
+    #[error(transparent)]
+    Topic(#[from] UpdateError),
     #[error(transparent)]
     Disk(#[from] DiskError),
     #[error("the waiting messages are moving between the master and its acting slave; try again")]

@@ -16,6 +16,7 @@ use std::collections::BTreeSet;
 use skua_broker::sql92::CompiledFilter;
 use skua_broker::sql92::bloom::BloomFilter;
 use skua_broker::sql92::consumer_filters::ConsumerFilters;
+use skua_protocol::memory::MemoryBudget;
 use skua_protocol::properties::Properties;
 use skua_protocol::{Millis, json};
 
@@ -74,7 +75,7 @@ pub fn sql92(data: &[u8]) {
 /// `consumerFilter.json`.
 pub fn consumer_filters(data: &[u8]) {
     let bloom = BloomFilter::new(20, 4).expect("measures in range");
-    let mut filters = ConsumerFilters::new(bloom);
+    let mut filters = ConsumerFilters::new(bloom, MemoryBudget::UNLIMITED);
     let encode = |filters: &mut ConsumerFilters| {
         filters.mark_changed();
         json::to_vec(&filters.copy_if_changed())
@@ -82,7 +83,7 @@ pub fn consumer_filters(data: &[u8]) {
     if let Ok(file) = json::from_slice(data) {
         filters.load(file, Millis(1_000_000));
         let written = encode(&mut filters);
-        let mut again = ConsumerFilters::new(bloom);
+        let mut again = ConsumerFilters::new(bloom, MemoryBudget::UNLIMITED);
         again.load(json::from_trusted(&written).expect("what was written"), Millis(1_000_000));
         assert_eq!(encode(&mut again), written);
     }

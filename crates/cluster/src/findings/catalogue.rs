@@ -866,6 +866,32 @@ catalogue! {
         ],
         help: "docs/help/damaged-log.md",
     }
+    DELETIONS_FAIL = "deletion-stuck", Broker, [Warning] {
+        label: ["deletion does not end", "删除无法完成"],
+        risk: ["{of} refuses {first}, because its deletion does not end", "{of} 拒绝使用 {first}，因为它的删除无法完成"],
+        why: [
+            "The deletion of {count|# topic or group|# topics or groups} fails: {error}",
+            "{count} 个主题或消费组的删除失败：{error}",
+        ],
+        advice: [
+            "Repair the disk or the rights. The broker tries again by itself. `skua cluster drop-deletions BROKER` gives up instead; a new topic with such a name can then have the old messages.",
+            "请修复磁盘或权限，Broker 会自动重试。也可以用 `skua cluster drop-deletions BROKER` 放弃删除，此后同名的新主题可能含有旧消息。",
+        ],
+        help: "docs/help/damaged-log.md",
+    }
+    TABLES_FULL = "tables-full", Broker, [Warning] {
+        label: ["tables are nearly full", "表即将占满"],
+        risk: ["{of} will refuse new topics, groups or locks", "{of} 将拒绝新的主题、消费组或队列锁"],
+        why: [
+            "They take {used} % of their limit, which follows from the broker's memory and disk.",
+            "它们已占用上限的 {used} %，该上限取决于 Broker 的内存和磁盘。",
+        ],
+        advice: [
+            "Delete topics and groups that are not used, or give the broker more memory.",
+            "请删除不再使用的主题和消费组，或为 Broker 增加内存。",
+        ],
+        help: "docs/reference/limits.md",
+    }
     DISPATCH_BEHIND = "dispatch-behind", Broker, [Warning] {
         label: ["new messages are late", "新消息有延迟"],
         risk: ["Consumers get new messages of {of} late", "消费者收到 {of} 的新消息有延迟"],

@@ -442,6 +442,15 @@ impl<'a> HealthRules<'a> {
         if let topics @ 1.. = status.undeleted_topics {
             self.add_for(&TOPICS_UNDELETED, broker).with("count", TemplateValue::count(topics));
         }
+        if let Some(failed) = &status.failed_deletions {
+            self.add_for(&DELETIONS_FAIL, broker)
+                .with("count", TemplateValue::count(failed.count))
+                .with("first", TemplateValue::plain(&failed.first))
+                .with("error", TemplateValue::plain(&failed.error));
+        }
+        if let Some(used) = status.tables_percent.filter(|used| *used >= 80) {
+            self.add_for(&TABLES_FULL, broker).with("used", TemplateValue::Count(used as i64));
+        }
         if let users @ 1.. = status.rules_not_enforced {
             self.add_for(&RULES_NOT_ENFORCED, broker).with("users", TemplateValue::count(users));
         }

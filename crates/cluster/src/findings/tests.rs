@@ -296,6 +296,9 @@ fn a_drained_broker_is_a_note() {
 fn late_work_is_told() {
     let with = |key, value| told_of(|answer| run(answer, key, value));
     assert_eq!(with("undeleted_topics", "1"), [(Severity::Warning, "deletion-fails")]);
+    let failed = r#"{"count":1,"error":"Permission denied","first":"orders"}"#;
+    assert_eq!(with("failed_deletions", failed), [(Severity::Warning, "deletion-stuck")]);
+    assert_eq!(with("tables_percent", "87"), [(Severity::Warning, "tables-full")]);
     assert_eq!(with("timerReadBehind", "300"), [(Severity::Warning, "timers-late")]);
     assert_eq!(with("messagesHeldForSlave", "3"), [(Severity::Warning, "messages-held")]);
     assert_eq!(with("messagesHeldForPause", "0"), [(Severity::Note, "consumers-paused")]);

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use super::{AbandonedTransactions, OpenTransactions, RetentionState, TieredState};
 use crate::json;
@@ -96,9 +96,24 @@ broker_status! {
     rules_not_enforced "rulesNotEnforced": usize,
     /// The deleted topics whose queues this replica cannot empty. It does not become master meanwhile.
     undeleted_topics: usize,
+    /// The deletions that fail at this master. Nobody can use their topics and groups meanwhile.
+    failed_deletions: Option<FailedDeletions>,
+    /// How full the tables of topics, groups, users and locks are. `None` below 50 %.
+    tables_percent: Option<u64>,
     /// The clients of the broker's own gRPC port, if the request has the field
     /// [`GRPC_CLIENTS`](crate::names::GRPC_CLIENTS).
     grpc_clients "grpcClients": Option<usize>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FailedDeletions {
+    /// The number of topics and groups.
+    pub count: usize,
+    /// The error of the newest deletion.
+    pub error: String,
+    /// The name of the first topic or group.
+    pub first: String,
 }
 
 /// A text is written as it is, and any other value as JSON.

@@ -38,6 +38,9 @@ headers! {
     /// Skua only. The answer's body is a list of [`crate::refusals::Refusal`].
     request GetRefusals => () {}
 
+    /// Skua only. The answer's body is a list of the topics and groups that stay.
+    request DropDeletions => () {}
+
     /// Skua only. The answer's body is [`crate::body::GroupSummary`].
     request GetSumsOfGroup => () {
         group: ByteString,

@@ -122,6 +122,10 @@ metrics! {
         |it| it.rules_not_enforced as u64;
     UNDELETED_TOPICS = gauge "skua_undeleted_topics", "Deleted topics whose queues this replica cannot empty",
         |it| it.undeleted_topics as u64;
+    FAILED_DELETIONS = gauge "skua_failed_deletions", "Topics and groups whose deletion fails at this master",
+        |it| it.failed_deletions.as_ref().map_or(0, |failed| failed.count as u64);
+    TABLES_PERCENT = gauge "skua_tables_percent", "How full the tables of topics, groups, users and locks are; 0 below 50",
+        |it| it.tables_percent.unwrap_or(0);
     PRODUCER_CONNECTIONS = gauge "rocketmq_producer_connections", "Producer connections";
     PARKED_PULLS = gauge "skua_parked_pulls", "Pulls that wait for a message";
     PARKED_PULLS_MAX = gauge "skua_parked_pulls_max", "Limit of pulls that wait for a message";

@@ -62,6 +62,8 @@ pub type MinNeededOffsetFn = Box<dyn Fn() -> Option<PhysicalOffset> + Send + Syn
 pub struct DiskUsage {
     /// If log and queues are on different file systems, the higher usage. `None` if unknown.
     pub used_percent: Option<u8>,
+    /// The size of that file system.
+    pub total_bytes: Option<u64>,
     /// Set while appends are refused.
     pub full: Option<DiskFull>,
     /// Average growth of the log in the last minute, in bytes per second.
@@ -390,6 +392,7 @@ impl Store {
         let until_refused = space.map_or(0, |space| space.available_until(rules.refuse_percent));
         *lock(&self.retention.disk_use) = DiskUsage {
             used_percent,
+            total_bytes: space.map(|space| space.total),
             full: verdict.full,
             bytes_per_second: progress.forecast.bytes_per_second(),
             seconds_left: space.and(progress.forecast.seconds_for(until_refused)),

@@ -9,6 +9,7 @@ use skua_protocol::{PhysicalOffset, RequestCode};
 use super::members::PeerReplicas;
 use super::*;
 use crate::request::pop_tests;
+use crate::tables::quota::TableWriter;
 use crate::test_broker::{TestBroker, ready};
 
 const MODE: &str = "enableSlaveActingMaster=true\nenableRemoteEscape=true\n\
@@ -225,7 +226,13 @@ fn decisions_about_transactions_at_the_slave_hold_at_the_master() {
 fn popped_messages_are_acknowledged_at_the_slave_or_come_again_at_another_master() {
     let mut world = World::new("autoCreateSubscriptionGroup=false\n");
     let group = skua_protocol::body::SubscriptionGroupConfig::new("g");
-    world.other.broker.tables.groups.update(vec![group], world.other.now).expect("saved");
+    world
+        .other
+        .broker
+        .tables
+        .groups
+        .update(vec![group], &TableWriter::BROKER, world.other.now)
+        .expect("saved");
     for body in ["at-master", "at-slave", "again"] {
         world.master.send("T", 0, "", body);
     }

@@ -43,7 +43,7 @@ fn notices(consumers: &ConsumerRegistry, peer: &TestPeer) -> Vec<String> {
 
 #[test]
 fn joining_and_leaving_is_told_to_everyone_in_the_group() {
-    let consumers = ConsumerRegistry::new(120_000);
+    let consumers = ConsumerRegistry::new(120_000, MemoryBudget::UNLIMITED);
     let (one, two) = (TestPeer::new(1), TestPeer::new(2));
     let subscriptions = [subscription("T", 1)];
     consumers.beat(member(&one, "c1", NOW), &beat("g", &subscriptions), NOW);
@@ -64,7 +64,7 @@ fn joining_and_leaving_is_told_to_everyone_in_the_group() {
 
 #[test]
 fn broadcasting_and_muted_groups_are_not_told() {
-    let consumers = ConsumerRegistry::new(120_000);
+    let consumers = ConsumerRegistry::new(120_000, MemoryBudget::UNLIMITED);
     let peer = TestPeer::new(1);
     let model = MessageModel::Broadcasting;
     consumers.beat(
@@ -82,7 +82,7 @@ fn broadcasting_and_muted_groups_are_not_told() {
 
 #[test]
 fn a_changed_topic_set_is_a_change_and_a_newer_expression_is_taken_over() {
-    let consumers = ConsumerRegistry::new(120_000);
+    let consumers = ConsumerRegistry::new(120_000, MemoryBudget::UNLIMITED);
     let peer = TestPeer::new(1);
     consumers.beat(member(&peer, "c", NOW), &beat("g", &[subscription("T", 5)]), NOW);
     notices(&consumers, &peer);
@@ -108,7 +108,7 @@ fn a_changed_topic_set_is_a_change_and_a_newer_expression_is_taken_over() {
 
 #[test]
 fn a_short_heartbeat_keeps_subscriptions_and_compares_fingerprints() {
-    let consumers = ConsumerRegistry::new(120_000);
+    let consumers = ConsumerRegistry::new(120_000, MemoryBudget::UNLIMITED);
     let peer = TestPeer::new(1);
     let subscriptions = [subscription("T", 1)];
     let long = ConsumerHeartbeat { fingerprint: 7, ..beat("g", &subscriptions) };
@@ -126,7 +126,7 @@ fn a_short_heartbeat_keeps_subscriptions_and_compares_fingerprints() {
 
 #[test]
 fn a_silent_client_is_removed_after_two_minutes_and_its_connection_closed() {
-    let consumers = ConsumerRegistry::new(120_000);
+    let consumers = ConsumerRegistry::new(120_000, MemoryBudget::UNLIMITED);
     let (silent, alive) = (TestPeer::new(1), TestPeer::new(2));
     let subscriptions = [subscription("T", 1)];
     consumers.beat(member(&silent, "c1", NOW), &beat("g", &subscriptions), NOW);
@@ -145,7 +145,7 @@ fn a_silent_client_is_removed_after_two_minutes_and_its_connection_closed() {
 
 #[test]
 fn consumers_that_pop_take_no_queues_and_no_subscriptions_from_those_that_pull() {
-    let consumers = ConsumerRegistry::new(120_000);
+    let consumers = ConsumerRegistry::new(120_000, MemoryBudget::UNLIMITED);
     let (old, grpc) = (TestPeer::new(1), TestPeer::new(2));
     let (pulled, popped) =
         ([subscription("T", 1), subscription("%RETRY%g", 1)], [subscription("T", 9)]);
@@ -172,7 +172,8 @@ fn consumers_that_pop_take_no_queues_and_no_subscriptions_from_those_that_pull()
 
 #[test]
 fn the_subscriptions_of_one_client_leave_memory_for_others() {
-    let (consumers, eve) = (ConsumerRegistry::new(120_000), TestPeer::new(1));
+    let (consumers, eve) =
+        (ConsumerRegistry::new(120_000, MemoryBudget::UNLIMITED), TestPeer::new(1));
     let tags = Vec::from_iter((0..5000).map(|nth| nth.to_string())).join("||");
     let long = [SubscriptionData::by_tags("T", &tags, Millis(1))];
     let joins =
@@ -181,11 +182,15 @@ fn the_subscriptions_of_one_client_leave_memory_for_others() {
     let (_, counted) = consumers.bytes.taken_and_own(&eve.holder());
     assert!(held <= counted as i64, "{held} bytes are held, and {counted} are counted");
 
-    let _rest = consumers.bytes.take(eve.holder(), CONSUMER_BYTES_MAX / 8 * 7 - 5 * counted / 2);
+    let _rest = consumers.bytes.take(eve.holder(), consumers.bytes_max / 8 * 7 - 5 * counted / 2);
     assert_eq!(["second", "third"].map(joins), [true, false]);
     assert!(consumers.get("third").is_none());
     assert!(joins("first"), "a heartbeat that adds nothing needs no room");
-    assert!(consumers.bytes.has_room(CONSUMER_BYTES_MAX, &QuotaOwner::User("ann".into()), counted));
+    assert!(consumers.bytes.has_room(
+        consumers.bytes_max,
+        &QuotaOwner::User("ann".into()),
+        counted
+    ));
     consumers.closed(eve.id(), true);
     assert!(joins("third"));
 }

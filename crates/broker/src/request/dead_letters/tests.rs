@@ -13,6 +13,7 @@ use skua_protocol::{RequestCode, ResponseCode, json};
 
 use super::*;
 use crate::client::{ConsumerHeartbeat, GroupMember};
+use crate::tables::quota::TableWriter;
 use crate::test_broker::TestBroker;
 use crate::test_peer::TestPeer;
 
@@ -164,7 +165,11 @@ fn a_topic_has_its_own_send_limit() {
     let attributes = [(names::SEND_LIMIT_ATTRIBUTE.to_owned(), "1".to_owned())];
     let signed = attributes.map(|(name, value)| (format!("+{name}"), value)).into();
     let limited = TopicConfig { attributes: signed, ..TopicConfig::new("T", 1, 6) };
-    test.broker.tables.topics.update(vec![limited], test.now).expect("a known attribute");
+    test.broker
+        .tables
+        .topics
+        .update(vec![limited], &TableWriter::BROKER, test.now)
+        .expect("a known attribute");
     test.create_topic(TopicConfig::new("U", 1, 6));
     let send = |topic| test.with_body(&test.message(topic, 0, ""), "x");
     assert_eq!(["T", "U", "U"].map(|topic| send(topic).code), [SUCCESS; 3]);
@@ -228,7 +233,7 @@ fn a_stuck_queue_tells_what_has_happened_to_its_message() {
 
     let mut group = SubscriptionGroupConfig::new("g");
     group.attributes.insert(format!("+{WORKING_TIME_ATTRIBUTE}"), "20".into());
-    test.broker.tables.groups.update(vec![group], test.now).expect("valid");
+    test.broker.tables.groups.update(vec![group], &TableWriter::BROKER, test.now).expect("valid");
     assert_eq!((cause(&test), sums(&test).slow.len()), (None, 1), "the work may take longer");
     assert_eq!(stuck_after(&mut test, 15), [0]);
 

@@ -32,14 +32,17 @@ fn parent(broker: &Broker, topic: &str) -> Result<Arc<Topic>, RequestError> {
     if lite::is_parent(&found) { Ok(found) } else { Err(RequestError::NotParentTopic(shown())) }
 }
 
-fn group(broker: &Broker, name: &str) -> Result<Arc<SubscriptionGroupConfig>, RequestError> {
-    let found = broker.find_group(name, broker.clock.now());
+fn group(
+    call: &RequestContext<'_>,
+    name: &str,
+) -> Result<Arc<SubscriptionGroupConfig>, RequestError> {
+    let found = call.broker.find_group(name, &**call.peer, call.now)?;
     found.ok_or_else(|| RequestError::NoLiteGroup(names::shown(name)))
 }
 
 /// The topic that a group of lite topics is bound to.
-fn parent_of_group(broker: &Broker, name: &str) -> Result<String, RequestError> {
-    let config = group(broker, name)?;
+fn parent_of_group(call: &RequestContext<'_>, name: &str) -> Result<String, RequestError> {
+    let config = group(call, name)?;
     let topic = lite::bound_topic(&config).filter(|topic| !topic.is_empty());
     topic.map(str::to_owned).ok_or_else(|| RequestError::NotLiteGroup(names::shown(name)))
 }
@@ -153,7 +156,7 @@ pub(crate) fn client_info(call: &RequestContext<'_>, request: Command) -> Handle
     let parent_topic = header.parent_topic.as_deref().unwrap_or_default();
     let group_name = header.group.as_deref().unwrap_or_default();
     parent(broker, parent_topic)?;
-    let config = group(broker, group_name)?;
+    let config = group(call, group_name)?;
     if lite::bound_topic(&config) != Some(parent_topic) {
         let (group, topic) = (names::shown(group_name), names::shown(parent_topic));
         return Err(RequestError::LiteBinding { group, topic });
@@ -180,7 +183,7 @@ pub(crate) fn group_info(call: &RequestContext<'_>, request: Command) -> Handler
     let broker = call.broker;
     let header: GetLiteGroupInfo = request.header()?;
     let group = &*header.group;
-    let parent_topic = parent_of_group(broker, group)?;
+    let parent_topic = parent_of_group(call, group)?;
     let mut body = LiteGroupInfo {
         group: group.to_owned(),
         lite_topic: header.lite_topic.as_deref().map(str::to_owned),
@@ -253,7 +256,7 @@ fn lags(broker: &Broker, group: &str, most: usize, body: &mut LiteGroupInfo) {
 pub(crate) fn trigger_dispatch(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let RequestContext { broker, now, .. } = *call;
     let TriggerLiteDispatch { group, client_id } = request.header()?;
-    parent_of_group(broker, &group)?;
+    parent_of_group(call, &group)?;
     broker.lite_topics().with_lite(now, |clients, at| {
         match client_id.as_deref().filter(|id| !id.is_empty()) {
             Some(client) => clients.round_of_client(client, &group, at),

@@ -127,7 +127,7 @@ pub(crate) fn pop(call: &RequestContext<'_>, request: Command) -> HandlerOutcome
     let header: PopLiteMessage = request.header()?;
     let (broker, peer, at_master) = (broker.clone(), peer.clone(), call.check_master());
     Ok(ServiceOutcome::Blocking(Box::new(move || {
-        match at_master.and_then(|()| check(&broker, peer.holder(), &header, now)) {
+        match at_master.and_then(|()| check(&broker, &*peer, &header, now)) {
             Ok(pop) => start(broker, peer, pop, now),
             Err(error) => ServiceOutcome::Reply(
                 error.answer().with_header(&PopLiteMessageResponse::default()),
@@ -138,7 +138,7 @@ pub(crate) fn pop(call: &RequestContext<'_>, request: Command) -> HandlerOutcome
 
 fn check(
     broker: &Broker,
-    holder: QuotaOwner,
+    peer: &dyn Peer,
     header: &PopLiteMessage,
     now: Millis,
 ) -> Result<LitePopRequest, RequestError> {
@@ -161,7 +161,7 @@ fn check(
     }
     let group = &*header.consumer_group;
     let config = broker
-        .find_group(group, now)
+        .find_group(group, peer, now)?
         .ok_or_else(|| RequestError::NoGroupToPop(names::shown(group)))?;
     if !config.consume_enable {
         return Err(RequestError::GroupNotReadable(group.to_owned()));
@@ -173,7 +173,7 @@ fn check(
     broker.limits.may_get(group, most, now).map_err(RequestError::PullRateLimited)?;
     let waits = header.poll_time > 0 && !broker.is_stopping();
     Ok(LitePopRequest {
-        holder,
+        holder: peer.holder(),
         client: header.client_id.clone(),
         group: config,
         topic: found,

@@ -2,6 +2,7 @@ use skua_protocol::ResponseCode;
 use skua_protocol::request::{CloneGroupOffset, InvokeBrokerToResetOffset, UpdateConsumerOffset};
 
 use crate::group_queue::GroupQueue;
+use crate::tables::quota::TableWriter;
 use crate::test_broker::TestBroker;
 
 /// A broker with topic `T`, and an offset of group `from` there.
@@ -11,7 +12,11 @@ fn with_offset(conf: &str) -> TestBroker {
     test.broker
         .tables
         .groups
-        .update(vec![skua_protocol::body::SubscriptionGroupConfig::new("from")], test.now)
+        .update(
+            vec![skua_protocol::body::SubscriptionGroupConfig::new("from")],
+            &TableWriter::BROKER,
+            test.now,
+        )
         .expect("memory");
     let commit = UpdateConsumerOffset {
         consumer_group: "from".into(),

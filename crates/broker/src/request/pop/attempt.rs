@@ -22,6 +22,7 @@ use crate::broker::Broker;
 use crate::broker::messages::MessageReader;
 use crate::error::{QueueUnavailable, RequestError};
 use crate::group_queue::GroupQueue;
+use crate::pop::order;
 use crate::pop::order::{ConsumerOrderInfos, OrderedPop};
 use crate::pop::receipt::{ORDERED_REVIVE_QUEUE_ID, PopOffsetInfo, ReceiptHandle, may_be_shared};
 use crate::pop::record::{self, CheckPoint, is_retried_for, is_retried_for_other};
@@ -29,6 +30,7 @@ use crate::request::bounds::{check_read, high_watermark_of, min_of};
 use crate::request::start_offsets;
 use crate::runtime::ScheduledTaskKind;
 use crate::stats::Traffic;
+use crate::tables::quota::{TableEntry, TableWriter};
 use crate::topic_table::Topic;
 use crate::topic_table::attributes::{
     MESSAGE_TYPE, MESSAGE_TYPE_PRIORITY, PRIORITY_FACTOR_ATTRIBUTE,
@@ -54,7 +56,7 @@ pub(crate) struct PopAttempt {
     /// Whether the attempt may wait for the disk. If not, it runs on a connection's thread, and the
     /// broker dispatches its records after the answers.
     may_block: bool,
-    failed: Option<AppendError>,
+    failed: Option<RequestError>,
     /// Why a queue gave no message, although it may have some.
     pub unavailable: Option<QueueUnavailable>,
     ordered: bool,
@@ -84,7 +86,7 @@ impl PopAttempt {
         // The next pop then finds these messages, even if other queues always have some.
         self.fetch.into_iter().for_each(PendingRead::start);
         let found = self.messages > 0;
-        let error = self.failed.map(RequestError::Append).or(self.unavailable.map(Into::into));
+        let error = self.failed.or(self.unavailable.map(Into::into));
         if let Some(error) = error.filter(|_| !found) {
             return error.answer().with_header(&PopMessageResponse::default());
         }
@@ -247,6 +249,11 @@ fn from_queue(
         if broker.tables.orders.blocks(key, attempt_id, invisible_time, now) {
             return;
         }
+        let by = TableWriter::of(&broker.tables, &broker.store, pop.holder.clone());
+        if let Err(full) = by.check(&[TableEntry::order(&order::entry_name(key), attempt_id)]) {
+            attempt.failed.get_or_insert(full.into());
+            return;
+        }
     }
     if attempt.has_enough(pop) || attempt.failed.is_some() {
         attempt.rest = attempt.rest.saturating_add(rest(offset));
@@ -311,7 +318,7 @@ fn from_queue(
             let source = TopicQueue { topic: name, queue };
             if let Err(error) = take(broker, pop, source, (offset, &read), attempt, now) {
                 skua_coverage::warn!(%error, topic = name, group, queue, "a pop gets no messages, because its check point cannot be stored");
-                attempt.failed = Some(error);
+                attempt.failed = Some(RequestError::Append(error));
                 attempt.rest = attempt.rest.saturating_add(rest(offset));
                 return;
             }
@@ -360,6 +367,8 @@ fn take(
             invisible_time: pop.invisible_time,
             offsets: &offsets,
         };
+        TableWriter::of(&broker.tables, &broker.store, pop.holder.clone())
+            .charge(&TableEntry::order(&order::entry_name(key), popped.attempt_id));
         let counts = broker.tables.orders.popped(key, &popped);
         attempt.texts.add_counts(topic, queue, &counts.each, counts.least);
         broker.tables.offsets.commit(key, start, now);

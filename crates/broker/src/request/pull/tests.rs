@@ -9,6 +9,7 @@ use skua_protocol::service::Service;
 
 use super::*;
 use crate::group_queue::GroupQueue;
+use crate::tables::quota::TableWriter;
 use crate::test_broker::{PendingResponse, TestBroker, poll, ready};
 use crate::test_peer::TestPeer;
 
@@ -267,20 +268,20 @@ fn who_forbids_a_pull_is_named() {
     assert_eq!(forbidden(&answer).as_deref(), Some("3"));
 
     test.beat(&test.peer, "g", vec![SubscriptionData::by_tags("T", "*", Millis(1))]);
-    test.broker.tables.groups.set_readable("g", "T", false, test.now);
+    test.broker.tables.groups.set_readable("g", "T", false, &TableWriter::BROKER, test.now);
     let answer = test.request(&PullMessage { sys_flag: 0, ..pull_with("", 0) });
     assert_eq!(forbidden(&answer).as_deref(), Some("5"));
 
     let config =
         SubscriptionGroupConfig { consume_enable: false, ..SubscriptionGroupConfig::new("g") };
-    test.broker.tables.groups.update(vec![config], test.now).expect("saved");
+    test.broker.tables.groups.update(vec![config], &TableWriter::BROKER, test.now).expect("saved");
     assert_eq!(forbidden(&test.request(&pull_with("*", 0))).as_deref(), Some("2"));
 
     let config = SubscriptionGroupConfig {
         consume_broadcast_enable: false,
         ..SubscriptionGroupConfig::new("b")
     };
-    test.broker.tables.groups.update(vec![config], test.now).expect("saved");
+    test.broker.tables.groups.update(vec![config], &TableWriter::BROKER, test.now).expect("saved");
     let heartbeat = HeartbeatData {
         client_id: "c".into(),
         consumer_data_set: vec![ConsumerData {
@@ -327,7 +328,7 @@ fn an_offset_reset_is_returned_once_and_commits_before_that_are_ignored() {
     test.broker
         .tables
         .groups
-        .update(vec![SubscriptionGroupConfig::new("g")], test.now)
+        .update(vec![SubscriptionGroupConfig::new("g")], &TableWriter::BROKER, test.now)
         .expect("saved");
     test.broker.tables.offsets.commit(GroupQueue { topic: "T", group: "g", queue: 0 }, 2, test.now);
     test.broker.tables.offsets.reset(GroupQueue { topic: "T", group: "g", queue: 0 }, 1);

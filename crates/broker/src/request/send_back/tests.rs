@@ -3,6 +3,7 @@ use skua_protocol::body::{SubscriptionGroupConfig, TopicConfig};
 use skua_protocol::record::Message;
 
 use super::*;
+use crate::tables::quota::TableWriter;
 use crate::test_broker::TestBroker;
 
 fn with_message() -> TestBroker {
@@ -68,7 +69,7 @@ fn a_message_given_up_or_tried_too_often_goes_to_the_dead_letters() {
     give_back(&test, &original, -1);
     let limited =
         SubscriptionGroupConfig { retry_max_times: 0, ..SubscriptionGroupConfig::new("g") };
-    test.broker.tables.groups.update(vec![limited], test.now).expect("saved");
+    test.broker.tables.groups.update(vec![limited], &TableWriter::BROKER, test.now).expect("saved");
     give_back(&test, &original, 0);
     let dead = test.stored("%DLQ%g", 0);
     assert_eq!(dead.len(), 2);
@@ -86,7 +87,7 @@ fn what_cannot_be_given_back_is_said() {
     assert_eq!(answer.remark.as_deref(), Some("look message by offset failed, 12345"));
     let none =
         SubscriptionGroupConfig { retry_queue_nums: 0.into(), ..SubscriptionGroupConfig::new("g") };
-    test.broker.tables.groups.update(vec![none], test.now).expect("saved");
+    test.broker.tables.groups.update(vec![none], &TableWriter::BROKER, test.now).expect("saved");
     assert_eq!(give_back(&test, &original, 0).code, ResponseCode::Success as i32);
     assert!(test.stored("SCHEDULE_TOPIC_XXXX", 2).is_empty());
 

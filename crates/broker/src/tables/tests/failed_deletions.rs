@@ -1,6 +1,6 @@
 //! No deletion blocks the later ones.
 
-use skua_protocol::request::DeleteSubscriptionGroup;
+use skua_protocol::request::{DeleteSubscriptionGroup, DropDeletions};
 use skua_protocol::{Millis, PhysicalOffset};
 use skua_store::disk::DiskFaults;
 
@@ -129,6 +129,23 @@ fn a_deletion_that_the_disk_refuses_lets_later_ones_pass_and_is_not_forgotten() 
         test.disk.set_faults(DiskFaults::default());
         work(&mut test);
         assert_eq!(code(&mut test, make_topic("Bad", 1)), Some(0));
+    }
+}
+
+#[test]
+fn an_operator_sees_a_deletion_that_fails_and_drops_it_for_good() {
+    for is_elected in [false, true] {
+        let mut test = if is_elected { leader() } else { TestBroker::new() };
+        assert_eq!(code(&mut test, make_topic("Bad", 1)), Some(0));
+        refuse_name(&test, "Bad");
+        assert_ne!(code(&mut test, delete("Bad")), Some(0));
+        let failed = test.broker.deletions.failed().expect("it fails");
+        assert_eq!((failed.count, &*failed.first), (1, "Bad"));
+
+        assert_eq!(code(&mut test, Command::request(&DropDeletions {})), Some(0));
+        let test = start_again(test, is_elected);
+        assert_eq!(test.broker.deletions.failed(), None);
+        assert!(test.broker.deletions.check_topic_stays("Bad").is_ok());
     }
 }
 

@@ -1,0 +1,406 @@
+//! The one check for entries that requests add to tables.
+//!
+//! The log keeps an entry until somebody deletes it, and each replica has it in memory. So a table
+//! takes an entry from a request only through a [`TableWriter`]. The writer checks the name, and counts
+//! the bytes for the sender, against the memory and against the disk.
+//!
+//! The sizes follow the records of the log, so they are right on each replica. The log does not say
+//! who has added an entry. After a restart or an election, the old entries count for nobody.
+//! Offsets have a [limit of their own](crate::consumer_offsets), because each commit changes them.
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Mutex;
+
+use skua_acl::UserType;
+use skua_protocol::body::{SubscriptionGroupConfig, TopicConfig};
+use skua_protocol::memory::MemoryBudget;
+use skua_protocol::quota::{QuotaOwner, may_take};
+use skua_protocol::sync::lock;
+use skua_protocol::{json, names};
+use skua_store::Store;
+
+use super::MetadataTables;
+use crate::static_topics::Mapping;
+use crate::table_change::{MetadataRecord, TableChanges};
+
+/// The longest name of an entry. A lock's name has a group, a topic and a broker.
+const NAME_LEN_MAX: usize = 2048;
+/// The longest entry, if the files of the log are long enough.
+const ENTRY_LEN_MAX: u64 = 8 << 20;
+/// A pool gets at most this part of the disk, because the log must have room for snapshots.
+const DISK_SHARE: u64 = 8;
+const POOL_BYTES_MIN: u64 = 4 << 20;
+/// The bytes that requests may write while the disk takes no messages. Consumers still need locks then.
+const FULL_DISK_ALLOWANCE: u64 = 4 << 20;
+/// The memory of a queue that is in use.
+const QUEUE_BYTES: usize = 512;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Table {
+    Topics,
+    Groups,
+    Forbidden,
+    Modes,
+    Mappings,
+    Users,
+    Deletions,
+    Locks,
+    Orders,
+}
+
+impl Table {
+    /// Consumers have a pool of their own, so that they go on if no further topic fits.
+    fn is_of_consumers(self) -> bool {
+        matches!(self, Self::Locks | Self::Orders)
+    }
+}
+
+/// The name and the size of an entry.
+pub(crate) struct TableEntry<'a> {
+    table: Table,
+    name: &'a str,
+    /// About its bytes in a record.
+    len: usize,
+    /// About its bytes in memory, beside the copies of its text.
+    overhead: usize,
+}
+
+impl<'a> TableEntry<'a> {
+    /// An entry whose value has `len` bytes of text.
+    pub(crate) fn new(table: Table, name: &'a str, len: usize) -> Self {
+        let overhead = match table {
+            Table::Topics | Table::Groups | Table::Users => 1024,
+            Table::Modes | Table::Mappings | Table::Orders => 768,
+            Table::Forbidden | Table::Deletions | Table::Locks => 384,
+        };
+        Self { table, name, len: name.len() + len, overhead }
+    }
+
+    pub(crate) fn topic(config: &'a TopicConfig) -> Self {
+        let texts = config.attributes.iter().map(|(name, value)| name.len() + value.len() + 32);
+        let mut entry = Self::new(Table::Topics, &config.topic_name, 200 + texts.sum::<usize>());
+        let queues = config.read_queue_nums.get().max(config.write_queue_nums.get());
+        entry.overhead += QUEUE_BYTES * usize::try_from(queues).unwrap_or(0);
+        entry
+    }
+
+    pub(crate) fn group(config: &'a SubscriptionGroupConfig) -> Self {
+        Self::new(Table::Groups, &config.group_name, json::to_vec(config).len())
+    }
+
+    /// The topics that `group` may not read.
+    pub(crate) fn forbidden<'b>(group: &'a str, topics: impl Iterator<Item = &'b String>) -> Self {
+        Self::new(Table::Forbidden, group, topics.map(|topic| topic.len() + 32).sum())
+    }
+
+    pub(crate) fn mode(name: &'a str) -> Self {
+        Self::new(Table::Modes, name, name.len() + 100)
+    }
+
+    pub(crate) fn mapping(mapping: &'a Mapping) -> Self {
+        Self::new(Table::Mappings, &mapping.topic, json::to_vec(mapping).len())
+    }
+
+    pub(crate) fn order(name: &'a str, attempt_id: Option<&str>) -> Self {
+        Self::new(Table::Orders, name, attempt_id.map_or(0, str::len) + 100)
+    }
+
+    /// A snapshot and a start each have a further copy of the text.
+    fn memory(&self) -> u64 {
+        (self.overhead + 3 * self.len) as u64
+    }
+
+    /// Returns true if no work that is logged with this name can fail because of it.
+    fn has_valid_name(&self) -> bool {
+        match self.table {
+            Table::Topics | Table::Mappings | Table::Deletions => {
+                skua_store::can_have_queues(self.name)
+            }
+            _ => self.name.len() <= NAME_LEN_MAX,
+        }
+    }
+}
+
+/// Why a table does not take an entry.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TableQuotaError {
+    #[error("{0} is too long for a name, or has a character that a name must not have")]
+    Name(String),
+    #[error("{name} would need {len} bytes in the commit log, the limit for one entry is {limit}")]
+    TooLong { name: String, len: usize, limit: u64 },
+    #[error(
+        "{what} take {taken} bytes of at most {limit}, and {own} of them are of {owner}, so {name} \
+         gets no room. Delete those that are not used, or give the broker more {scarce}"
+    )]
+    Full {
+        what: &'static str,
+        name: String,
+        owner: QuotaOwner,
+        taken: u64,
+        own: u64,
+        limit: u64,
+        scarce: &'static str,
+    },
+    #[error("the disk is full, and {0} has used up its share of the rest with changes of tables")]
+    DiskFull(QuotaOwner),
+}
+
+/// Bytes by their owners.
+#[derive(Default)]
+struct Usage {
+    taken: u64,
+    by_owner: HashMap<QuotaOwner, u64>,
+}
+
+impl Usage {
+    fn of(&self, owner: &QuotaOwner) -> u64 {
+        self.by_owner.get(owner).copied().unwrap_or(0)
+    }
+
+    fn has_room(&self, limit: u64, owner: &QuotaOwner, more: u64) -> bool {
+        may_take(limit, self.taken + more, self.of(owner) + more)
+    }
+
+    fn add(&mut self, Charge { bytes, owner }: &Charge) {
+        self.taken += bytes;
+        if let Some(owner) = owner {
+            *self.by_owner.entry(owner.clone()).or_default() += bytes;
+        }
+    }
+
+    fn remove(&mut self, Charge { bytes, owner }: &Charge) {
+        self.taken -= bytes;
+        let Some(owner) = owner else { return };
+        match self.of(owner) - bytes {
+            0 => self.by_owner.remove(owner),
+            left => self.by_owner.insert(owner.clone(), left),
+        };
+    }
+}
+
+struct Charge {
+    bytes: u64,
+    owner: Option<QuotaOwner>,
+}
+
+#[derive(Default)]
+struct Charges {
+    /// By the hash of the name, because the names would double the memory.
+    entries: HashMap<Table, HashMap<u64, Charge>>,
+    hasher: RandomState,
+    definitions: Usage,
+    of_consumers: Usage,
+    /// The bytes that were written since the disk is full.
+    on_full_disk: Usage,
+}
+
+impl Charges {
+    fn get(&self, table: Table, name: &str) -> Option<&Charge> {
+        self.entries.get(&table)?.get(&self.hasher.hash_one(name))
+    }
+
+    fn pool(&mut self, table: Table) -> &mut Usage {
+        if table.is_of_consumers() { &mut self.of_consumers } else { &mut self.definitions }
+    }
+
+    /// Without a new `owner`, the entry keeps its owner.
+    fn set(&mut self, entry: &TableEntry<'_>, owner: Option<&QuotaOwner>) {
+        let old = self.remove(entry.table, entry.name).and_then(|old| old.owner);
+        let charge = Charge { bytes: entry.memory(), owner: owner.cloned().or(old) };
+        self.pool(entry.table).add(&charge);
+        self.entries
+            .entry(entry.table)
+            .or_default()
+            .insert(self.hasher.hash_one(entry.name), charge);
+    }
+
+    fn remove(&mut self, table: Table, name: &str) -> Option<Charge> {
+        let old = self.entries.get_mut(&table)?.remove(&self.hasher.hash_one(name))?;
+        self.pool(table).remove(&old);
+        Some(old)
+    }
+
+    /// Removes all entries of a table except those with these names.
+    fn keep_only<'a>(&mut self, table: Table, names: impl Iterator<Item = &'a String>) {
+        let mut old = self.entries.remove(&table).unwrap_or_default();
+        let kept = names.filter_map(|name| old.remove_entry(&self.hasher.hash_one(name))).collect();
+        self.entries.insert(table, kept);
+        old.values().for_each(|charge| self.pool(table).remove(charge));
+    }
+
+    fn count<C>(
+        &mut self,
+        table: Table,
+        changes: &Option<TableChanges<C>>,
+        entry: impl for<'a> Fn(&'a str, &'a C) -> TableEntry<'a>,
+    ) {
+        let Some(changes) = changes else { return };
+        if changes.is_whole {
+            self.keep_only(table, changes.entries.keys());
+        }
+        for (name, value) in &changes.entries {
+            match value {
+                Some(value) => self.set(&TableEntry { name, ..entry(name, value) }, None),
+                None => drop(self.remove(table, name)),
+            }
+        }
+    }
+}
+
+/// The sizes and the owners of all entries.
+pub(crate) struct TableQuota {
+    budget: MemoryBudget,
+    /// No other lock is taken while this one is held.
+    charges: Mutex<Charges>,
+}
+
+impl TableQuota {
+    pub(crate) fn new(budget: MemoryBudget) -> Self {
+        Self { budget, charges: Mutex::default() }
+    }
+
+    /// Counts the changes of a record that this broker writes or applies.
+    pub(super) fn count(&self, record: &MetadataRecord) {
+        let text = |table| {
+            move |charges: &mut Charges, changes: &Option<TableChanges<String>>| {
+                charges.count(table, changes, |name, it| TableEntry::new(table, name, it.len()));
+            }
+        };
+        let charges = &mut *lock(&self.charges);
+        charges.count(Table::Topics, &record.topics, |_, it| TableEntry::topic(it));
+        charges.count(Table::Groups, &record.groups, |_, it| TableEntry::group(it));
+        charges.count(Table::Modes, &record.modes, |name, _| TableEntry::mode(name));
+        charges.count(Table::Mappings, &record.mappings, |_, it| TableEntry::mapping(it));
+        charges.count(Table::Orders, &record.orders, |name, it| {
+            TableEntry::order(name, it.attempt_id.as_deref())
+        });
+        charges.count(Table::Deletions, &record.deletions, |name, _| {
+            TableEntry::new(Table::Deletions, name, 0)
+        });
+        text(Table::Users)(charges, &record.users);
+        text(Table::Locks)(charges, &record.locks);
+        let Some(groups) = &record.groups else { return };
+        if groups.is_whole {
+            charges.keep_only(Table::Forbidden, record.forbidden.keys());
+        }
+        for group in groups.entries.keys().filter(|it| !record.forbidden.contains_key(*it)) {
+            charges.remove(Table::Forbidden, group);
+        }
+        for (group, topics) in &record.forbidden {
+            charges.set(&TableEntry::forbidden(group, topics.keys()), None);
+        }
+    }
+
+    /// Forgets an entry that leaves its table without a record.
+    pub(crate) fn release(&self, table: Table, name: &str) {
+        lock(&self.charges).remove(table, name);
+    }
+
+    /// The limit of a table's pool, and the resource that decides it.
+    fn limit(&self, table: Table, store: &Store) -> (u64, &'static str) {
+        let budget = self.budget;
+        let of_memory =
+            if table.is_of_consumers() { budget.queue_locks() } else { budget.definitions() };
+        let of_disk = store.disk_use().total_bytes.map_or(u64::MAX, |bytes| bytes / DISK_SHARE);
+        (of_memory as u64, "memory").min((of_disk.max(POOL_BYTES_MIN), "disk space"))
+    }
+
+    /// How much of its limit the fuller pool takes. From 87 on, one user may get no more.
+    pub(crate) fn percent_taken(&self, store: &Store) -> u64 {
+        let percent = |table| {
+            let (limit, _) = self.limit(table, store);
+            lock(&self.charges).pool(table).taken * 100 / limit
+        };
+        percent(Table::Topics).max(percent(Table::Locks))
+    }
+}
+
+/// The sender of a request that may add entries.
+pub(crate) struct TableWriter<'a>(Option<Sender<'a>>);
+
+struct Sender<'a> {
+    tables: &'a MetadataTables,
+    store: &'a Store,
+    owner: QuotaOwner,
+}
+
+impl<'a> TableWriter<'a> {
+    /// For entries that the broker needs for its own work, or that another broker has accepted.
+    pub(crate) const BROKER: TableWriter<'static> = TableWriter(None);
+
+    pub(crate) fn of(tables: &'a MetadataTables, store: &'a Store, owner: QuotaOwner) -> Self {
+        Self(Some(Sender { tables, store, owner }))
+    }
+
+    /// Counts all entries for the sender, or none. The caller then puts them into their table.
+    pub(crate) fn admit(&self, entries: &[TableEntry<'_>]) -> Result<(), TableQuotaError> {
+        self.check(entries)?;
+        let Some(Sender { tables, store, owner }) = &self.0 else { return Ok(()) };
+        let is_full = store.lacks_space() && !self.is_super();
+        let charges = &mut *lock(&tables.quota.charges);
+        if is_full {
+            let bytes = entries.iter().map(|entry| entry.len as u64 + 200).sum();
+            if !charges.on_full_disk.has_room(FULL_DISK_ALLOWANCE, owner, bytes) {
+                return Err(TableQuotaError::DiskFull(owner.clone()));
+            }
+            charges.on_full_disk.add(&Charge { bytes, owner: Some(owner.clone()) });
+        } else if !store.lacks_space() {
+            charges.on_full_disk = Usage::default();
+        }
+        entries.iter().for_each(|entry| charges.set(entry, Some(owner)));
+        Ok(())
+    }
+
+    /// Fails if the entries, which are all of one pool, do not fit. An entry that does not grow always
+    /// fits, so that a full table stops no running work.
+    pub(crate) fn check(&self, entries: &[TableEntry<'_>]) -> Result<(), TableQuotaError> {
+        let (Some(Sender { tables, store, owner }), Some(first)) = (&self.0, entries.first())
+        else {
+            return Ok(());
+        };
+        let len_max = ENTRY_LEN_MAX.min(store.commit_log_file_size() / 2);
+        let (limit, scarce) = tables.quota.limit(first.table, store);
+        let is_super = self.is_super();
+        let charges = &mut *lock(&tables.quota.charges);
+        let mut growth = 0;
+        for entry in entries {
+            let old = charges.get(entry.table, entry.name).map(|old| old.bytes);
+            let name = || names::shown(entry.name);
+            if old.is_none() && !entry.has_valid_name() {
+                return Err(TableQuotaError::Name(name()));
+            }
+            if entry.len as u64 > len_max {
+                let len = entry.len;
+                return Err(TableQuotaError::TooLong { name: name(), len, limit: len_max });
+            }
+            growth += entry.memory().saturating_sub(old.unwrap_or(0));
+        }
+        let pool = charges.pool(first.table);
+        if growth == 0 || is_super || pool.has_room(limit, owner, growth) {
+            return Ok(());
+        }
+        let what = if first.table.is_of_consumers() {
+            "the locks of queues and the ordered pops"
+        } else {
+            "topics, groups and users"
+        };
+        let (name, taken, own) = (names::shown(first.name), pool.taken, pool.of(owner));
+        Err(TableQuotaError::Full { what, name, owner: owner.clone(), taken, own, limit, scarce })
+    }
+
+    /// Counts an entry that has passed [`check`](Self::check), or that frees more than it takes.
+    pub(crate) fn charge(&self, entry: &TableEntry<'_>) {
+        if let Some(Sender { tables, owner, .. }) = &self.0 {
+            lock(&tables.quota.charges).set(entry, Some(owner));
+        }
+    }
+
+    /// Super users have no limit, because they must be able to repair a broker that is full.
+    fn is_super(&self) -> bool {
+        let Some(Sender { tables, owner: QuotaOwner::User(name), .. }) = &self.0 else {
+            return false;
+        };
+        tables.users.acl_table().load().user(name).is_some_and(|it| it.kind == UserType::Super)
+    }
+}
