@@ -8,6 +8,9 @@ on:
 permissions:
   contents: write
   packages: write
+  # The signatures name this workflow and the tag, so the project has no key that could be stolen.
+  id-token: write
+  attestations: write
 
 defaults:
   run:
@@ -61,6 +64,7 @@ jobs:
           helm registry login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
 
       - name: Publish the images
+        id: images
         run: |
           for suffix in '' -operator; do
             image=$IMAGE$suffix:$VERSION
@@ -70,17 +74,59 @@ jobs:
               docker push "$image-$architecture"
             done
             docker buildx imagetools create --tag "$image" "$image-amd64" "$image-arm64"
+            digest=$(docker buildx imagetools inspect "$image" --format '{{json .Manifest.Digest}}' | tr -d '"')
+            echo "digest$suffix=$digest" >>"$GITHUB_OUTPUT"
           done
 
       - name: Publish the chart
-        run: helm push "target/packages/skua-chart-$VERSION.tgz" "oci://$IMAGE/charts"
+        id: chart
+        run: |
+          helm push "target/packages/skua-chart-$VERSION.tgz" "oci://$IMAGE/charts" 2>&1 |
+            tee /dev/stderr | sed -n 's/^Digest: /digest=/p' | grep . >>"$GITHUB_OUTPUT"
+
+      - uses: sigstore/cosign-installer@6f9f17788090df1f26f669e9d70d6ae9567deba6 # v4.1.2
+
+      # A tag can be moved, so the signatures are about digests.
+      - name: Sign the images, the chart and the checksums
+        env:
+          SERVER: ${{ steps.images.outputs.digest }}
+          OPERATOR: ${{ steps.images.outputs.digest-operator }}
+          CHART: ${{ steps.chart.outputs.digest }}
+        run: |
+          cosign sign --yes --recursive "$IMAGE@$SERVER" "$IMAGE-operator@$OPERATOR"
+          cosign sign --yes "$IMAGE/charts/skua@$CHART"
+          cosign sign-blob --yes --bundle "$RUNNER_TEMP/SHA256SUMS.sigstore.json" target/packages/SHA256SUMS
+
+      - name: Attest the provenance of the files
+        uses: actions/attest-build-provenance@a2bbfa25375fe432b6a289bc6b6cd05ecd0c4c32 # v4.1.0
+        with:
+          subject-checksums: target/packages/SHA256SUMS
+
+      - name: Attest the provenance of the image
+        uses: actions/attest-build-provenance@a2bbfa25375fe432b6a289bc6b6cd05ecd0c4c32 # v4.1.0
+        with:
+          subject-name: ${{ env.IMAGE }}
+          subject-digest: ${{ steps.images.outputs.digest }}
+
+      - name: Attest the provenance of the operator's image
+        uses: actions/attest-build-provenance@a2bbfa25375fe432b6a289bc6b6cd05ecd0c4c32 # v4.1.0
+        with:
+          subject-name: ${{ env.IMAGE }}-operator
+          subject-digest: ${{ steps.images.outputs.digest-operator }}
+
+      - name: Attest the provenance of the chart
+        uses: actions/attest-build-provenance@a2bbfa25375fe432b6a289bc6b6cd05ecd0c4c32 # v4.1.0
+        with:
+          subject-name: ${{ env.IMAGE }}/charts/skua
+          subject-digest: ${{ steps.chart.outputs.digest }}
 
       # This step is the last, so that a release never names an image that is missing.
       - name: Publish the files
         env:
           GH_TOKEN: ${{ github.token }}
         run: |
-          gh release create "$GITHUB_REF_NAME" target/packages/* --verify-tag --title "Skua $VERSION" --notes "
+          gh release create "$GITHUB_REF_NAME" target/packages/* "$RUNNER_TEMP/SHA256SUMS.sigstore.json" \
+            --verify-tag --title "Skua $VERSION" --notes "
           - Image for amd64 and arm64: \`$IMAGE:$VERSION\`
           - Helm chart: \`helm install skua oci://$IMAGE/charts/skua --version $VERSION\`
           - [Changes]($GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/CHANGELOG.md)"
