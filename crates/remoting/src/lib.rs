@@ -37,4 +37,4 @@ pub use listener::{BindError, BindOptions, Listener, Server, ServerOptions, Stop
 pub use metrics::{RemotingMetrics, RequestMetricKey};
 pub use other_protocol::{HandoffConnection, ProtocolHandoff};
 pub use proxy_protocol::TrustedProxies;
-pub use read_buffer::early_answers;
+pub use read_buffer::{early_answers, free_thread_buffer};

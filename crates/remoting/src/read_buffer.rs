@@ -31,7 +31,12 @@ pub fn early_answers(requests: usize) -> usize {
 }
 
 thread_local! {
-    static SCRATCH_BUFFER: RefCell<Box<[u8]>> = RefCell::new(vec![0; SCRATCH_LEN].into());
+    static SCRATCH_BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+}
+
+/// Frees the read buffer of a thread that stops serving connections.
+pub fn free_thread_buffer() {
+    SCRATCH_BUFFER.take();
 }
 
 #[derive(Default)]
@@ -69,6 +74,7 @@ impl ReadBuffer {
             return pin!(socket.read_buf(&mut self.bytes)).poll(cx);
         }
         SCRATCH_BUFFER.with_borrow_mut(|scratch| {
+            scratch.resize(SCRATCH_LEN, 0);
             let start = self.bytes.len();
             let more = if is_short { SMALL_REQUEST_LEN_MAX } else { READ_CHUNK_BYTES };
             let end = reserved.max(start + more).min(SCRATCH_LEN);

@@ -1,11 +1,16 @@
 //! Finds out how much memory this process has, and keeps the pools that all its ports share.
 
+use std::ffi::c_int;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use skua_config::ServerConfig;
 use skua_protocol::memory::MemoryBudget;
 use skua_remoting::pool::MemoryPools;
+
+const M_TRIM_THRESHOLD: c_int = -1;
+const M_MMAP_THRESHOLD: c_int = -3;
+const M_ARENA_MAX: c_int = -8;
 
 static MEMORY_LIMITS: OnceLock<MemoryLimits> = OnceLock::new();
 
@@ -30,6 +35,8 @@ impl MemoryLimits {
         if budget.is_small() {
             // Answers of the usual 256 KiB stay below this, so they need no system call.
             return_large_blocks(512 << 10, 128 << 10);
+            // Only the threads of an arena use its free memory again, and each thread would get one.
+            tune_allocator(M_ARENA_MAX, budget.workers() as c_int / 2);
         }
         tracing::info!(
             mib = budget.0 >> 20,
@@ -68,19 +75,21 @@ impl MemoryLimits {
 /// Makes the allocator give freed blocks of `block_len` bytes or more back to the kernel at once. A thread
 /// keeps `kept_len` free bytes. By default it keeps the most that it has ever held, so the pools would not
 /// limit the process.
+fn return_large_blocks(block_len: c_int, kept_len: c_int) {
+    tune_allocator(M_MMAP_THRESHOLD, block_len);
+    tune_allocator(M_TRIM_THRESHOLD, kept_len);
+}
+
+/// Sets a parameter of glibc's allocator. Other allocators have none.
 #[cfg_attr(not(target_env = "gnu"), expect(unused_variables))]
-fn return_large_blocks(block_len: i32, kept_len: i32) {
+fn tune_allocator(parameter: c_int, value: c_int) {
     #[cfg(target_env = "gnu")]
     {
-        use std::ffi::c_int;
-        const M_TRIM_THRESHOLD: c_int = -1;
-        const M_MMAP_THRESHOLD: c_int = -3;
         // SAFETY: this is the declaration of glibc's `malloc.h`, and the function accepts all values.
         unsafe extern "C" {
             safe fn mallopt(parameter: c_int, value: c_int) -> c_int;
         }
-        mallopt(M_MMAP_THRESHOLD, block_len);
-        mallopt(M_TRIM_THRESHOLD, kept_len);
+        mallopt(parameter, value);
     }
 }
 

@@ -71,7 +71,11 @@ impl TokioExecutor {
 /// and tokio would panic there.
 pub(crate) fn block_in_place(work: &mut dyn FnMut()) {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
-        Ok(tokio::runtime::RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
+        Ok(tokio::runtime::RuntimeFlavor::MultiThread) => {
+            // Another thread serves the connections from now on.
+            skua_remoting::free_thread_buffer();
+            tokio::task::block_in_place(work);
+        }
         _ => work(),
     }
 }

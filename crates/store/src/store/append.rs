@@ -21,8 +21,9 @@ use crate::multi_dispatch::{self, LMQ_QUEUE_ID, is_lmq};
 use crate::torn;
 use crate::watermark::Epoch;
 
-/// A thread keeps its encoding buffer for the next message unless it is larger than this.
-const REUSED_BUFFER_LEN_MAX: usize = 1 << 20;
+/// A thread keeps its encoding buffer for the next message unless it is larger than this. Dozens of threads
+/// may append in turn, and no budget counts their buffers.
+const REUSED_BUFFER_LEN_MAX: usize = 64 << 10;
 
 thread_local! {
     static ENCODE_BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
