@@ -97,16 +97,28 @@ impl PopReviver<'_> {
         on_connection: bool,
         now: Millis,
     ) -> Result<(), AppendError> {
+        self.append_with(revive_queue, entries, now, |records| {
+            if on_connection {
+                self.store.append_batch_only(records, now).map(drop)
+            } else {
+                self.store.append_batch(records, now).map(drop)
+            }
+        })
+    }
+
+    fn append_with(
+        &self,
+        revive_queue: i32,
+        entries: &[ReviveEntry],
+        now: Millis,
+        append: impl FnOnce(&[NewRecord<'_>]) -> Result<(), AppendError>,
+    ) -> Result<(), AppendError> {
         let outgoing = ReviveBatch::new(entries, now);
         let queue = self.pop.revive_queue(revive_queue).unwrap_or(QueueId(0));
         let topic = &self.pop.revive_topic;
         let records: Vec<_> =
             outgoing.records(topic, queue, self.identity.store_host, now).collect();
-        if on_connection {
-            self.store.append_batch_only(&records, now)?
-        } else {
-            self.store.append_batch(&records, now)?
-        };
+        append(&records)?;
         for entry in entries {
             self.stats.count_pop_entry(entry, |stats| &stats.pop_entries_written);
         }
@@ -277,6 +289,9 @@ impl PopReviver<'_> {
     /// topic gets the same name.
     pub(crate) fn forget_pops_of(&self, topic: &str, now: Millis) -> Result<(), AppendError> {
         self.store.dispatch_inline();
+        let append = |queue, entries: &[ReviveEntry]| {
+            self.append_with(queue, entries, now, |it| self.store.append_for_deletion(it, now))
+        };
         let mut popped = false;
         for queue in 0..self.pop.revivals.len() as i32 {
             self.read_entries(queue);
@@ -284,7 +299,7 @@ impl PopReviver<'_> {
             popped |= !pending.is_empty();
             let ends: Vec<ReviveEntry> = pending.iter().map(DueMessages::end).collect();
             if !ends.is_empty() {
-                self.append_pop_entries(queue, &ends, false, now)?;
+                append(queue, &ends)?;
             }
             for due in pending {
                 lock(&self.pop.revivals[queue as usize]).drop_check_point(due.revive_offset);
@@ -299,7 +314,10 @@ impl PopReviver<'_> {
                 .iter()
                 .any(|group| self.tables.groups.contains(group))
         {
-            self.mark_pops(ResumeMarker { topic, group: None, queue: None }, now)?;
+            let mark = ResumeMarker { topic, group: None, queue: None };
+            for queue in 0..self.pop.revivals.len() as i32 {
+                append(queue, &[mark.entry(self.identity.name.as_str(), now)])?;
+            }
         }
         Ok(())
     }

@@ -9,6 +9,7 @@ use skua_protocol::request::{
     DeleteSubscriptionGroup, GetAllSubscriptionGroupConfig, GetAllSubscriptionGroupConfigResponse,
     GetSubscriptionGroupConfig, QuerySubscriptionByConsumer, UpdateAndGetGroupForbidden,
 };
+use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, json, names};
 
 use super::context::{HandlerOutcome, HandlerResult, RequestContext, check_kept};
@@ -105,8 +106,19 @@ fn delete_all(
     let mut deletion = DeletionBatch::default();
     for group in groups.iter().map(AsRef::as_ref) {
         check_kept("groupName", group)?;
+        // Otherwise a tenant could fill the rest of the disk with deletions.
+        let is_unknown = || {
+            !broker.tables.groups.contains(group)
+                && broker.tables.offsets.topics_of(group).is_empty()
+        };
+        if broker.store.lacks_space() && is_unknown() {
+            continue;
+        }
         let is_lite = broker.tables.groups.get(group).is_some_and(|g| bound_topic(&g).is_some());
         deletion.groups.insert(group.to_owned(), is_lite || clean_offset);
+    }
+    if deletion.groups.is_empty() && !groups.is_empty() && broker.is_master() {
+        return Ok(ServiceOutcome::Reply(Command::success()));
     }
     deletion::serve(broker, deletion, now)
 }

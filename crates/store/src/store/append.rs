@@ -124,6 +124,19 @@ impl Store {
         Ok(receipts)
     }
 
+    /// Like [`append_batch`](Self::append_batch), but also on a nearly full disk, because an operator
+    /// must be able to delete topics there.
+    pub fn append_for_deletion(
+        &self,
+        records: &[NewRecord<'_>],
+        now: Millis,
+    ) -> Result<(), AppendError> {
+        Self::with_buffer(|buffer| self.append_encoded(records, now, buffer, &mut drop))?;
+        self.end.write()?;
+        self.wake_for_append();
+        Ok(())
+    }
+
     /// Like [`append_batch`](Self::append_batch), but wakes no other thread, like
     /// [`append_only`](Self::append_only).
     pub fn append_batch_only(

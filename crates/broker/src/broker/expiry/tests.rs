@@ -110,6 +110,21 @@ fn deleted_unread_messages_are_foreseen_and_reported_until_they_are_acknowledged
 }
 
 #[test]
+fn a_full_disk_deletes_a_topic_with_consumers_and_logs_no_deletion_of_nothing() {
+    use skua_protocol::request::{DeleteSubscriptionGroup, DeleteTopicInBroker};
+    let mut test = broker("cleanFileForciblyEnable=false");
+    test.send("T", 0, "", "x");
+    commit(&test, 0, 1);
+    use_disk(&test, 95);
+    work(&mut test, 15);
+    assert!(test.store.check_space().is_err());
+    let end = test.store.appended();
+    let nobody = DeleteSubscriptionGroup { group_name: "nobody".into(), ..<_>::default() };
+    assert_eq!((test.with_body(&nobody, "").code, test.store.appended()), (0, end));
+    assert_eq!(test.with_body(&DeleteTopicInBroker { topic: "T".into() }, "").code, 0);
+}
+
+#[test]
 fn timers_leave_a_full_disk_and_come_once_also_at_a_slave() {
     let mut test = broker("");
     for nth in 0..5 {
