@@ -62,7 +62,7 @@ pub use prometheus::Prometheus;
 pub use raw_client::{Answer, RawClient, Stored};
 pub use relay::Relay;
 pub use s3::S3Server;
-pub use scene::Scene;
+pub use scene::{Scene, cluster_key_line};
 pub use server::{
     Broker, Cluster, Kind, Namesrv, Proxy, Tuning, grpc_of, java_store_bench, log_files, mqadmin,
     mqadmin_writing, skua,

@@ -38,6 +38,11 @@ impl Scene {
         folder
     }
 
+    /// A `clusterKeyFile` with one key.
+    pub fn cluster_key_file(&self) -> PathBuf {
+        cluster_key_in(self.path())
+    }
+
     /// An unused path with this name inside, with a number if the name is taken.
     pub fn unused(&self, name: &str) -> PathBuf {
         let candidates = (0..).map(|n| match n {
@@ -107,4 +112,20 @@ fn show_logs(dir: &Path) {
             }
         }
     }
+}
+
+fn cluster_key_in(folder: &Path) -> PathBuf {
+    let file = folder.join("cluster.key");
+    if !file.exists() {
+        std::fs::write(&file, format!("1 {:B<42}A=\n", "")).expect("a file");
+    }
+    file
+}
+
+/// The line that lets a broker with these settings share its users, if it has both accounts. `dir` is
+/// its folder in a scene.
+pub fn cluster_key_line(dir: &Path, settings: &str) -> String {
+    let accounts = ["initAuthenticationUser", "innerClientAuthenticationCredentials"];
+    let scene = dir.parent().filter(|_| accounts.iter().all(|key| settings.contains(key)));
+    scene.map(|it| format!("clusterKeyFile={}\n", cluster_key_in(it).display())).unwrap_or_default()
 }

@@ -213,7 +213,8 @@ impl Broker {
                 // An existing file stays, because it contains the settings that were changed at run
                 // time.
                 if !file.exists() {
-                    fs::write(file, text).expect("a configuration file");
+                    let key = crate::cluster_key_line(dir, &text);
+                    fs::write(file, text + &key).expect("a configuration file");
                 }
                 let mut command = skua();
                 command.args(["broker", "-n", namesrv, "-c"]).arg(dir.join("broker.conf"));

@@ -10,6 +10,7 @@ scrape_configs:
     static_configs:
       - targets: ["127.0.0.1:9879"]
   # `skua console` exports the findings of the doctor. Remove this job if you run no console.
+  # A console with an account needs --metrics-listen, and that address here.
   - job_name: skua-console
     scrape_interval: 15s
     static_configs:

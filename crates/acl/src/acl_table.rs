@@ -13,7 +13,7 @@ use skua_protocol::body::{AclInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
 use crate::ip::{IpNetwork, IpNetworkError};
 use crate::placeholder::is_placeholder;
 use crate::resource::{Action, Resource};
-use crate::sign::SigningKey;
+use crate::sign::{Password, SigningKey};
 
 pub(crate) use decide::Unauthorized;
 
@@ -44,54 +44,65 @@ skua_protocol::named! {
     }
 }
 
-#[derive(Clone)]
+#[derive(Clone, PartialEq)]
 pub struct User {
     pub name: String,
-    password: String,
-    key: SigningKey,
+    password: Password,
+    /// Also valid, during a change of the password.
+    secondary: Option<Box<Password>>,
     pub kind: UserType,
     pub status: UserStatus,
 }
 
-impl PartialEq for User {
-    fn eq(&self, other: &Self) -> bool {
-        (&self.name, self.kind, self.status) == (&other.name, other.kind, other.status)
-            && self.has_password_of(other)
-    }
-}
-
 impl User {
     pub fn new(name: &str, password: &str, kind: UserType) -> Self {
-        Self {
-            name: name.to_owned(),
-            password: password.to_owned(),
-            key: SigningKey::new(password),
-            kind,
-            status: UserStatus::Enable,
-        }
+        let (name, password) = (name.to_owned(), Password::new(password));
+        Self { name, password, secondary: None, kind, status: UserStatus::Enable }
+    }
+
+    #[must_use]
+    pub fn with_secondary(self, password: Option<&str>) -> Self {
+        let password = password.filter(|it| !it.trim().is_empty() && **it != self.password.text);
+        Self { secondary: password.map(|it| Box::new(Password::new(it))), ..self }
     }
 
     pub fn key(&self) -> &SigningKey {
-        &self.key
+        &self.password.key
     }
 
-    /// Returns true if everybody can guess the password. Nobody can log in as such a user.
+    /// The passwords that prove the user, each with true if it is the secondary one.
+    pub(crate) fn passwords(&self) -> impl Iterator<Item = (&Password, bool)> {
+        let secondary = self.secondary.as_deref().map(|password| (password, true));
+        [(&self.password, false)].into_iter().chain(secondary).filter(|it| !it.0.is_public())
+    }
+
+    pub fn has_secondary(&self) -> bool {
+        self.secondary.is_some()
+    }
+
+    /// Returns true if everybody can guess the password. Nobody can log in with it.
     pub fn has_placeholder(&self) -> bool {
-        is_placeholder(&self.password)
+        self.password.is_public()
     }
 
-    pub fn has_password_of(&self, other: &Self) -> bool {
-        self.password == other.password
+    /// Returns true if the configuration, which has this user, may decide the passwords of `stored`.
+    /// It must name the present password.
+    pub fn overrules(&self, stored: &Self) -> bool {
+        stored.has_placeholder()
+            || self.password == stored.password
+            || self.secondary.as_deref() == Some(&stored.password)
     }
 
-    /// The user without the password.
+    /// The user without the passwords.
     pub fn info(&self) -> UserInfo {
-        UserInfo { password: None, ..self.info_with_password() }
+        UserInfo { password: None, secondary_password: None, ..self.info_with_password() }
     }
 
     pub fn info_with_password(&self) -> UserInfo {
         UserInfo {
-            password: Some(self.password.clone()),
+            password: Some(self.password.text.clone()),
+            secondary_password: self.secondary.as_ref().map(|it| it.text.clone()),
+            keep_old_password: None,
             user_status: Some(self.status.name().to_owned()),
             user_type: Some(self.kind.name().to_owned()),
             username: Some(self.name.clone()),
@@ -126,6 +137,10 @@ pub enum AclTableError {
         "the password is the name of a variable that nothing has replaced: give the password itself"
     )]
     Placeholder,
+    #[error(
+        "{0} has two passwords already: end that change with `skua user alter --drop-old-password`"
+    )]
+    ThirdPassword(String),
     #[error("The user is existed")]
     UserExists,
     #[error("The user is not exist")]
@@ -214,11 +229,11 @@ impl AclTable {
     }
 
     /// Adds a user if the name is free. The users from the configuration are added in this way. An
-    /// existing user gets the new password only in place of a placeholder.
+    /// existing user gets the new passwords only if they [overrule](User::overrules) its own.
     pub fn with_user(mut self, user: User) -> Self {
         match self.users.get_mut(&user.name) {
-            Some(known) if known.has_placeholder() => {
-                (known.password, known.key) = (user.password, user.key);
+            Some(known) if user.overrules(known) => {
+                (known.password, known.secondary) = (user.password, user.secondary);
             }
             Some(_) => {}
             None => self.users.insert_mut(user.name.clone(), user),
@@ -329,8 +344,17 @@ impl AclTable {
             if is_placeholder(password) {
                 return Err(AclTableError::Placeholder);
             }
-            user.password = password.to_owned();
-            user.key = SigningKey::new(password);
+            let old = std::mem::replace(&mut user.password, Password::new(password));
+            // Tools send the same change to each broker, so it may come twice.
+            if info.keep_old_password == Some(true) && old != user.password {
+                if user.secondary.as_deref().is_some_and(|it| *it != user.password) {
+                    return Err(AclTableError::ThirdPassword(name.to_owned()));
+                }
+                user.secondary = Some(Box::new(old));
+            }
+        }
+        if !info.keep_old_password.unwrap_or(is_blank(info.password.as_deref())) {
+            user.secondary = None;
         }
         user.kind = kind.unwrap_or(user.kind);
         if let Some(status) = info.user_status.as_deref().and_then(UserStatus::from_name) {

@@ -8,26 +8,25 @@ pub use waiting::AuthorizedRequest;
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
-use skua_protocol::names::{ORDER_TOPIC_CONFIG, SystemTopics};
-use skua_protocol::permission::Action;
+use skua_protocol::names::{self, ORDER_TOPIC_CONFIG, SystemTopics};
+use skua_protocol::permission::{Action, RequiredPermission};
 use skua_protocol::record::Record;
+use skua_protocol::tolerated::{AccessReport, Tolerance, ToleratedUses};
 use skua_protocol::{Command, Millis, RequestCode};
 
 use crate::access::{self, ResourceAccess, UnparsableRequest};
-use crate::acl_table::{AclTable, Unauthorized, UserStatus, UserType};
+use crate::acl_table::{AclTable, Unauthorized, User, UserStatus, UserType};
 use crate::attestation::AttestationSigner;
 use crate::binding::{BINDING_FIELD, BindingError, BindingPurpose, SignatureBinding};
 use crate::credentials::Credentials;
-use crate::sign::{ACCESS_KEY, SignatureCoverage, SigningKey};
+use crate::denials::DenialCounts;
+use crate::sign::{ACCESS_KEY, IMPERSONATOR_FIELD, SignatureCoverage, SigningKey};
 use crate::throttle::AuthThrottle;
 use crate::{forwarded, plain};
-
-/// The most log lines about refusals per second. Further refusals are only counted.
-const DENIAL_LOGS_PER_SECOND: u64 = 5;
 
 /// Request codes that are accepted without a check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -59,11 +58,15 @@ pub struct AuthorizerOptions {
     pub addresses: Vec<SocketAddr>,
     /// Brokers and administrators must add a [binding](crate::binding) to their requests.
     pub bound_only: bool,
+    /// Refusals are only recorded, except those of requests about users and rules.
+    pub report_only: bool,
 }
 
 /// The time and the addresses of a request that has arrived.
 #[derive(Clone, Copy, Debug)]
-pub struct RequestOrigin {
+pub struct RequestOrigin<'a> {
+    /// The user that the certificate of the connection names.
+    pub certified: Option<&'a str>,
     /// The sender replicates with this broker. This counts only for forwarded requests, and only if
     /// brokers have no account to prove themselves.
     pub is_from_replica: bool,
@@ -120,6 +123,13 @@ pub enum AuthError {
     /// Unknown users get the same answer, so that nobody can find out user names.
     #[error("check signature failed.")]
     Signature,
+    /// Only a super user, or the owner of a certificate with this name, gets this answer.
+    #[error("User:{0} does not exist; `skua user create` adds a user")]
+    UnknownUser(String),
+    #[error(
+        "User:{0} may not sign for another user, because that needs a super user with Skua's tools"
+    )]
+    Impersonation(String),
     #[error(transparent)]
     Unbound(#[from] BindingError),
     #[error(
@@ -136,6 +146,8 @@ pub enum AuthError {
     UnknownProxy,
     #[error("User:{user} is the brokers' own account, which may not send {request}")]
     NotOfBrokers { user: String, request: &'static str },
+    #[error("{0} at a name server needs a super user")]
+    AtNameServer(&'static str),
     #[error(transparent)]
     Unreadable(#[from] UnparsableRequest),
     #[error("Authorization failed. Please verify your access rights and try again.")]
@@ -158,12 +170,15 @@ impl AuthError {
             | Self::Unnamed
             | Self::Disabled(_)
             | Self::Signature
+            | Self::UnknownUser(_)
+            | Self::Impersonation(_)
             | Self::Unbound(_)
             | Self::CallTime(_)
             | Self::UnknownProxy
             | Self::NotBound(_) => AuthCheckKind::Authentication,
             Self::Plain(_)
             | Self::NotOfBrokers { .. }
+            | Self::AtNameServer(_)
             | Self::Unreadable(_)
             | Self::NoSubject
             | Self::Unauthorized(_) => AuthCheckKind::Authorization,
@@ -181,39 +196,6 @@ impl AuthError {
     }
 }
 
-/// Refusals since the start, and how many of them were not logged.
-#[derive(Debug, Default)]
-pub struct DenialCounts {
-    pub authentication: AtomicU64,
-    pub authorization: AtomicU64,
-    /// The refusals of both checks that were about sends.
-    pub sends: AtomicU64,
-    second: AtomicI64,
-    in_second: AtomicU64,
-    unlogged: AtomicU64,
-}
-
-impl DenialCounts {
-    /// Counts a refusal. Returns `None` if it must not be logged, otherwise the number of refusals
-    /// since the last logged one.
-    pub fn count(&self, check: AuthCheckKind, now: Millis) -> Option<u64> {
-        match check {
-            AuthCheckKind::Authentication => &self.authentication,
-            AuthCheckKind::Authorization => &self.authorization,
-        }
-        .fetch_add(1, Relaxed);
-        let second = now.0.div_euclid(1000);
-        if self.second.swap(second, Relaxed) != second {
-            self.in_second.store(0, Relaxed);
-        }
-        if self.in_second.fetch_add(1, Relaxed) < DENIAL_LOGS_PER_SECOND {
-            return Some(self.unlogged.swap(0, Relaxed));
-        }
-        self.unlogged.fetch_add(1, Relaxed);
-        None
-    }
-}
-
 /// Access control for the requests of one role.
 pub struct Authorizer {
     /// See [`set_registered_addresses`](Self::set_registered_addresses).
@@ -223,7 +205,10 @@ pub struct Authorizer {
     acl_table: Arc<ArcSwap<AclTable>>,
     /// Replaces the key of unknown users, so that checking them takes the same time.
     nobody: SigningKey,
-    voucher: OnceLock<Option<AttestationSigner>>,
+    vouchers: OnceLock<Vec<AttestationSigner>>,
+    tolerated: ToleratedUses,
+    /// When the last request came, if refusals are only reported.
+    last_request: AtomicI64,
     pub denials: DenialCounts,
     pub trials: AuthThrottle,
 }
@@ -232,15 +217,70 @@ impl Authorizer {
     /// `acl_table` is shared with the code that changes it.
     pub fn new(rules: AuthorizerOptions, acl_table: Arc<ArcSwap<AclTable>>) -> Self {
         let nobody = SigningKey::new("nobody");
-        let (denials, trials) = <_>::default();
-        let voucher = OnceLock::new();
+        let (denials, trials, vouchers, tolerated, last_request) = <_>::default();
         let (plain, registered) = Default::default();
-        Self { rules, plain, registered, acl_table, nobody, voucher, denials, trials }
+        Self {
+            rules,
+            plain,
+            registered,
+            acl_table,
+            nobody,
+            vouchers,
+            tolerated,
+            last_request,
+            denials,
+            trials,
+        }
     }
 
     /// Returns true if any check is on.
     pub fn is_enabled(&self) -> bool {
         self.rules.plain || self.rules.authentication || self.rules.authorization
+    }
+
+    /// Returns true if refusals are only recorded.
+    pub fn only_reports(&self) -> bool {
+        self.rules.report_only && self.is_enabled()
+    }
+
+    /// Adds the state of the checks, and the clients that the next step of a change would refuse.
+    pub fn add_to(&self, report: &mut AccessReport, now: Millis) {
+        const LISTED_USERS_MAX: usize = 1000;
+        let mode = if self.only_reports() { "reports" } else { "on" };
+        report.access_control = if self.is_enabled() { mode } else { "off" }.to_owned();
+        let acl_table = self.acl_table.load();
+        let users = acl_table.users(None).filter(|it| it.has_secondary()).take(LISTED_USERS_MAX);
+        report.secondary_passwords = users.map(|user| user.name.clone()).collect();
+        self.tolerated.add_to(report, now);
+    }
+
+    /// Records a refusal instead of returning it, if refusals are only reported.
+    pub fn tolerate(
+        &self,
+        checked: Result<(), AuthError>,
+        user: Option<&str>,
+        from: IpAddr,
+    ) -> Result<(), AuthError> {
+        match checked {
+            // The refusal of its authentication is recorded already.
+            Err(AuthError::NoSubject) if self.rules.report_only => Ok(()),
+            Err(refusal) if self.rules.report_only => {
+                let (texts, now) = (
+                    (user.unwrap_or_default(), &*refusal.to_string()),
+                    self.last_request.load(Relaxed),
+                );
+                self.tolerated.record(Tolerance::WouldBeRefused, from, texts, Millis(now));
+                Ok(())
+            }
+            checked => checked,
+        }
+    }
+
+    /// Gives [`tolerate`](Self::tolerate) its time, because handlers ask without one.
+    fn note_time(&self, now: Millis) {
+        if self.rules.report_only {
+            self.last_request.store(now.0, Relaxed);
+        }
     }
 
     /// Sets the accounts of ACL 1.0. Until the first call, every request is refused.
@@ -249,11 +289,33 @@ impl Authorizer {
     }
 
     /// Accepts or refuses a request. If the request is forwarded, its remark keeps the client's address
-    /// only if a broker has proved it.
+    /// only if a broker has proved it. An accepted request names only a proved user.
     pub fn admit(
         &self,
         request: &mut Command,
-        mut arrival: RequestOrigin,
+        arrival: RequestOrigin<'_>,
+    ) -> Result<Principal, AuthError> {
+        self.note_time(arrival.now);
+        let refusal = match self.check(request, arrival) {
+            Ok(visitor) => return Ok(visitor),
+            Err(refusal) => refusal,
+        };
+        // Otherwise a stranger could leave a user behind for the time after the reports.
+        let right = RequestCode::from_i32(request.code).map(RequestCode::right);
+        if matches!(right, Some(RequiredPermission::Users(_))) {
+            return Err(refusal);
+        }
+        let is_proved = refusal.check() == AuthCheckKind::Authorization;
+        let from = forwarded::client(request).unwrap_or(arrival.from).ip();
+        self.tolerate(Err(refusal), request.fields.get(ACCESS_KEY), from)?;
+        while !is_proved && request.fields.remove(ACCESS_KEY).is_some() {}
+        Ok(Principal::OTHER)
+    }
+
+    fn check(
+        &self,
+        request: &mut Command,
+        mut arrival: RequestOrigin<'_>,
     ) -> Result<Principal, AuthError> {
         let rules = &self.rules;
         let mut receiver = BindingAudience::At(arrival.to);
@@ -263,7 +325,8 @@ impl Authorizer {
             if client.is_some() || rules.brokers.is_none() && arrival.is_from_replica {
                 receiver = BindingAudience::Another;
             }
-            arrival.from = client.unwrap_or(arrival.from);
+            // The certificate is that of the server in between.
+            (arrival.from, arrival.certified) = (client.unwrap_or(arrival.from), None);
             if let Some(text) = request.fields.remove(forwarded::SIGNED_TEXT_FIELD) {
                 let client = client.ok_or(AuthError::UnknownProxy)?;
                 return self.admit_proxied(request, &text, client.ip(), arrival.now);
@@ -277,7 +340,13 @@ impl Authorizer {
             visitor = self.known(&sender, request, receiver, arrival.now)?;
         }
         if rules.authentication && !rules.authentication_white.0.contains(&request.code) {
-            visitor = self.authenticate(request, receiver, arrival.now)?;
+            visitor = match self.certified_signer(request, arrival.certified) {
+                Some(name) => self.sign_as(name, request, &arrival)?,
+                None => self.authenticate(request, receiver, from, arrival.now)?,
+            };
+        } else {
+            // Nothing has proved this name, so the audit log must not show it.
+            while request.fields.remove(IMPERSONATOR_FIELD).is_some() {}
         }
         self.check_brokers_account(request)?;
         if rules.authorization && !rules.authorization_white.0.contains(&request.code) {
@@ -351,7 +420,7 @@ impl Authorizer {
             |topic: &str| SystemTopics::new(&self.rules.cluster, "", None).contains(topic);
         topic.filter(|topic| !self.rules.plain && !is_system(topic)).is_some_and(|topic| {
             let wanted = [ResourceAccess::topic_or_group(topic, &[Action::Delete])];
-            self.allow(field(ACCESS_KEY), &wanted, from).is_ok()
+            self.check_rules(field(ACCESS_KEY), &wanted, from).is_ok()
         })
     }
 
@@ -371,6 +440,15 @@ impl Authorizer {
         wanted: &[ResourceAccess],
         from: IpAddr,
     ) -> Result<(), AuthError> {
+        self.tolerate(self.check_rules(user, wanted, from), user, from)
+    }
+
+    fn check_rules(
+        &self,
+        user: Option<&str>,
+        wanted: &[ResourceAccess],
+        from: IpAddr,
+    ) -> Result<(), AuthError> {
         if self.rules.plain {
             self.plain.load().allow(user, wanted, from)?;
         }
@@ -385,15 +463,20 @@ impl Authorizer {
         Ok(())
     }
 
-    /// Finds out who signed a request, for another server that received it.
+    /// Finds out who signed a request, for another server that received it. `certified` is the user in
+    /// the certificate of that request's connection.
     pub fn identify(
         &self,
         request: &Command,
-        from: IpAddr,
+        (from, certified): (IpAddr, Option<&str>),
         now: Millis,
     ) -> Result<Signer, AuthError> {
+        self.note_time(now);
         if self.rules.authentication {
-            return Ok(self.authenticate(request, BindingAudience::Another, now)?.signer);
+            return match self.certified_signer(request, certified) {
+                Some(name) => self.signer(known(&self.acl_table.load(), name)?),
+                None => Ok(self.authenticate(request, BindingAudience::Another, from, now)?.signer),
+            };
         }
         if !self.rules.plain {
             return Err(AuthError::NoSubject);
@@ -418,10 +501,11 @@ impl Authorizer {
         self.registered.store(Arc::new(addresses));
     }
 
-    /// The key pair of the brokers' account. The first call takes about 20 ms.
-    pub fn voucher(&self) -> Option<&AttestationSigner> {
-        let make = || self.rules.brokers.as_ref().and_then(AttestationSigner::of);
-        self.voucher.get_or_init(make).as_ref()
+    /// The key pairs of the brokers' account. The first call takes about 20 ms for each password.
+    pub fn vouchers(&self) -> &[AttestationSigner] {
+        let Some(account) = &self.rules.brokers else { return &[] };
+        let signer = |password| AttestationSigner::of(account, password);
+        self.vouchers.get_or_init(|| account.passwords().filter_map(signer).collect())
     }
 
     /// The account that brokers sign with.
@@ -431,12 +515,101 @@ impl Authorizer {
 
     /// Returns the client for which a broker has forwarded the request; `None` if the broker has
     /// not proved its account.
-    fn client_of_broker(&self, request: &Command, arrival: &RequestOrigin) -> Option<SocketAddr> {
-        let key = self.rules.brokers.as_ref()?.key();
+    fn client_of_broker(
+        &self,
+        request: &Command,
+        arrival: &RequestOrigin<'_>,
+    ) -> Option<SocketAddr> {
+        let account = self.rules.brokers.as_ref()?;
         let client = forwarded::client(request)?;
         let binding = SignatureBinding::parse(forwarded::binding(request)?)?;
-        let holds = binding.check(key, BindingPurpose::Forwarded { client }, request, arrival.now);
-        (holds.is_ok() && self.is_here(binding.to, arrival.to)).then_some(client)
+        let purpose = BindingPurpose::Forwarded { client };
+        let mut passwords = account.accepted(arrival.certified);
+        let used =
+            passwords.find(|it| binding.check(&it.key, purpose, request, arrival.now).is_ok())?;
+        if account.is_secondary(used) {
+            self.note_secondary(account.access_key(), arrival.from.ip(), arrival.now);
+        }
+        self.is_here(binding.to, arrival.to).then_some(client)
+    }
+
+    fn note_secondary(&self, user: &str, from: IpAddr, now: Millis) {
+        self.tolerated.record(Tolerance::SecondaryPassword, from, (user, ""), now);
+    }
+
+    /// Finds the password of `name` with which `verify` succeeds. Unknown names get the same answer as
+    /// known ones, after the same time.
+    fn verify<'a, T>(
+        &self,
+        acl_table: &'a AclTable,
+        (name, from, now): (&str, IpAddr, Millis),
+        verify: impl Fn(&SigningKey) -> Option<T>,
+    ) -> Result<(&'a User, &'a SigningKey, T), AuthError> {
+        let Some(user) = acl_table.user(name).filter(|user| user.passwords().next().is_some())
+        else {
+            std::hint::black_box(verify(&self.nobody));
+            return Err(AuthError::Signature);
+        };
+        for (password, is_secondary) in user.passwords() {
+            if let Some(verified) = verify(&password.key) {
+                if is_secondary {
+                    self.note_secondary(name, from, now);
+                }
+                return Ok((user, &password.key, verified));
+            }
+        }
+        Err(AuthError::Signature)
+    }
+
+    /// The user of a certificate, if the request relies on it. The brokers' account must sign as an account
+    /// without a password does, because servers with its certificate also pass on the requests of clients.
+    fn certified_signer<'a>(
+        &self,
+        request: &Command,
+        certified: Option<&'a str>,
+    ) -> Option<&'a str> {
+        let named = request.fields.get(ACCESS_KEY);
+        certified.filter(|user| match self.brokers().filter(|it| it.access_key() == *user) {
+            Some(brokers) => {
+                let mut public = brokers.accepted(certified).filter(|it| it.is_public());
+                named == certified && public.any(|it| it.key.verify(request).is_some())
+            }
+            None => named.is_none(),
+        })
+    }
+
+    fn signer(&self, user: &User) -> Result<Signer, AuthError> {
+        if user.status == UserStatus::Disable {
+            return Err(AuthError::Disabled(user.name.clone()));
+        }
+        Ok(match user.kind {
+            _ if self.is_of_brokers_alone(&user.name) => Signer::Brokers,
+            UserType::Super => Signer::Administrator,
+            UserType::Normal => Signer::Other,
+        })
+    }
+
+    /// Accepts the user that a certificate names, and signs the request for this user. So a master can
+    /// check the request if it is forwarded, and no broker's word counts as a user's.
+    fn sign_as(
+        &self,
+        name: &str,
+        request: &mut Command,
+        arrival: &RequestOrigin<'_>,
+    ) -> Result<Principal, AuthError> {
+        let acl_table = self.acl_table.load();
+        let user = known(&acl_table, name)?;
+        let signer = self.signer(user)?;
+        for field in [ACCESS_KEY, BINDING_FIELD, IMPERSONATOR_FIELD] {
+            while request.fields.remove(field).is_some() {}
+        }
+        match user.passwords().next().map(|(password, _)| Credentials::of_user(name, password)) {
+            Some(account) if signer == Signer::Other => account.sign(request),
+            Some(account) => account.sign_for(request, arrival.to, arrival.now),
+            None => request.fields.push(ACCESS_KEY, name),
+        }
+        // TLS binds the request to this server.
+        Ok(Principal { signer, is_bound: true })
     }
 
     /// Returns true if `to` is an address of this server. `arrived` is the address that the connection
@@ -479,26 +652,25 @@ impl Authorizer {
         &self,
         request: &Command,
         receiver: BindingAudience,
+        from: IpAddr,
         now: Millis,
     ) -> Result<Principal, AuthError> {
         let name = request.fields.get(ACCESS_KEY).filter(|name| !name.is_empty());
         let name = name.ok_or(AuthError::Unnamed)?;
         let acl_table = self.acl_table.load();
-        let Some(user) = acl_table.user(name).filter(|user| !user.has_placeholder()) else {
-            // This takes as long as the check of a known user.
-            self.nobody.verify(request);
-            return Err(AuthError::Signature);
-        };
-        let signed = user.key().verify(request).ok_or(AuthError::Signature)?;
-        if user.status == UserStatus::Disable {
-            return Err(AuthError::Disabled(name.to_owned()));
+        let impersonator = request.fields.get(IMPERSONATOR_FIELD);
+        let asked = (impersonator.unwrap_or(name), from, now);
+        let (user, key, signed) = self.verify(&acl_table, asked, |key| key.verify(request))?;
+        let own =
+            self.bound(&user.name, key, self.signer(user)?, signed, request, receiver, now)?;
+        if impersonator.is_none() {
+            return Ok(own);
         }
-        let signer = match user.kind {
-            _ if self.is_of_brokers_alone(name) => Signer::Brokers,
-            UserType::Super => Signer::Administrator,
-            UserType::Normal => Signer::Other,
-        };
-        self.bound(name, user.key(), signer, signed, request, receiver, now)
+        // Only a binding covers the names of the fields.
+        if own != (Principal { signer: Signer::Administrator, is_bound: true }) {
+            return Err(AuthError::Impersonation(user.name.clone()));
+        }
+        Ok(Principal { signer: self.signer(known(&acl_table, name)?)?, is_bound: true })
     }
 
     /// Checks the binding of a request with a correct signature.
@@ -571,6 +743,10 @@ impl Authorizer {
         }
         Ok(())
     }
+}
+
+fn known<'a>(acl_table: &'a AclTable, name: &str) -> Result<&'a User, AuthError> {
+    acl_table.user(name).ok_or_else(|| AuthError::UnknownUser(names::shown(name)))
 }
 
 #[cfg(test)]

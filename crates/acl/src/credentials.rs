@@ -2,25 +2,32 @@
 
 use std::fmt;
 use std::net::SocketAddr;
+use std::sync::LazyLock;
 
 use serde::Deserialize;
 use skua_protocol::{Command, Millis};
 
 use crate::binding::{BINDING_FIELD, BindingPurpose, SignatureBinding};
-use crate::forwarded;
-use crate::sign::{ACCESS_KEY, Mac, SIGNATURE_FIELD, SigningKey};
+use crate::sign::{ACCESS_KEY, IMPERSONATOR_FIELD, Mac, Password, SIGNATURE_FIELD};
+use crate::{User, UserType, forwarded};
 
 /// The field for the token of accounts that have one.
 const SECURITY_TOKEN: &str = "SecurityToken";
+/// The password of an account that a certificate proves. All handshakes work as with a password, but
+/// it counts only beside that certificate. It is a placeholder, so no release takes it for a password.
+const CERTIFICATE_PASSWORD: &str = "${CERTIFICATE}";
 
 /// Signs requests like the official clients (Java: `AclClientRPCHook`).
 #[derive(Clone)]
 pub struct Credentials {
     access_key: String,
     token: Option<String>,
-    key: SigningKey,
-    /// The secret as text, because a broker creates a user with it.
-    secret: String,
+    /// Signs.
+    primary: Password,
+    /// Is accepted from others, too.
+    secondary: Option<Password>,
+    /// The user in whose name the account signs.
+    impersonated: Option<String>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -32,7 +39,7 @@ pub enum CredentialsError {
         "secretKey is the name of a variable that nothing has replaced: write ${{NAME}}, and set the variable NAME"
     )]
     Placeholder,
-    #[error("accessKey and secretKey are needed")]
+    #[error("accessKey is needed, and either secretKey or \"certificate\":true")]
     Missing,
     #[error("broken YAML: {0}")]
     Yaml(String),
@@ -44,6 +51,9 @@ struct RawCredentials {
     access_key: Option<String>,
     secret_key: Option<String>,
     security_token: Option<String>,
+    secondary_secret_key: Option<String>,
+    #[serde(default)]
+    certificate: bool,
 }
 
 impl Credentials {
@@ -51,27 +61,42 @@ impl Credentials {
         Self {
             access_key: access_key.to_owned(),
             token: None,
-            key: SigningKey::new(secret),
-            secret: secret.to_owned(),
+            primary: Password::new(secret),
+            secondary: None,
+            impersonated: None,
         }
     }
 
-    /// Reads `{"accessKey":"…","secretKey":"…"}`.
+    /// Signs as a user whom a certificate has proved.
+    pub(crate) fn of_user(name: &str, password: &Password) -> Self {
+        let (access_key, primary) = (name.to_owned(), password.clone());
+        Self { access_key, token: None, primary, secondary: None, impersonated: None }
+    }
+
+    /// The same account, which signs in the name of `user`. Only Skua accepts that, and only from a
+    /// super user. Other servers take the signature for a wrong one of `user`.
+    #[must_use]
+    pub fn impersonating(self, user: &str) -> Self {
+        Self { impersonated: Some(user.to_owned()), ..self }
+    }
+
+    /// Reads `{"accessKey":"…","secretKey":"…"}`. It can also have `secondarySecretKey`, and
+    /// `"certificate":true` in place of `secretKey`.
     pub fn from_json(text: &str) -> Result<Self, CredentialsError> {
         let given: RawCredentials =
             serde_json::from_str(text).map_err(|error| CredentialsError::Json(error.column()))?;
-        match (given.access_key, given.secret_key) {
-            (_, Some(secret)) if crate::is_placeholder(&secret) => {
-                Err(CredentialsError::Placeholder)
-            }
-            (Some(access_key), Some(secret))
-                if !access_key.is_empty() && !secret.trim().is_empty() =>
-            {
-                let token = given.security_token;
-                Ok(Self { token, ..Self::new(&access_key, &secret) })
-            }
-            _ => Err(CredentialsError::Missing),
+        let secondary = given.secondary_secret_key.filter(|it| !it.trim().is_empty());
+        if given.secret_key.iter().chain(&secondary).any(|secret| crate::is_placeholder(secret)) {
+            return Err(CredentialsError::Placeholder);
         }
+        let secret = match (given.secret_key, given.certificate) {
+            (Some(secret), false) if !secret.trim().is_empty() => secret,
+            (None, true) => CERTIFICATE_PASSWORD.to_owned(),
+            _ => return Err(CredentialsError::Missing),
+        };
+        let name = given.access_key.filter(|it| !it.is_empty()).ok_or(CredentialsError::Missing)?;
+        let (token, secondary) = (given.security_token, secondary.as_deref().map(Password::new));
+        Ok(Self { token, secondary, ..Self::new(&name, &secret) })
     }
 
     /// Reads the format of `tools.yml`, for mqadmin.
@@ -84,14 +109,51 @@ impl Credentials {
         }
     }
 
-    pub(crate) fn key(&self) -> &SigningKey {
-        &self.key
+    /// Returns true if the TLS certificate proves the account, and not a password.
+    pub fn is_by_certificate(&self) -> bool {
+        self.primary.is_public()
     }
 
-    /// Returns a proof that this side has the account. The other side makes the same proof and
-    /// compares them. A proof for one `purpose` is not valid for another.
+    /// The account as a super user.
+    pub fn user(&self) -> User {
+        let secondary = self.secondary.as_ref().map(|it| &*it.text);
+        User::new(&self.access_key, &self.primary.text, UserType::Super).with_secondary(secondary)
+    }
+
+    /// The primary password, and the secondary one.
+    pub(crate) fn passwords(&self) -> impl Iterator<Item = &Password> {
+        [&self.primary].into_iter().chain(&self.secondary)
+    }
+
+    /// The passwords that prove this account on a connection whose certificate names `certified`.
+    pub(crate) fn accepted(&self, certified: Option<&str>) -> impl Iterator<Item = &Password> {
+        static PUBLIC: LazyLock<Password> = LazyLock::new(|| Password::new(CERTIFICATE_PASSWORD));
+        let of_certificate = (certified == Some(&self.access_key)).then(|| &*PUBLIC);
+        self.passwords().filter(|password| !password.is_public()).chain(of_certificate)
+    }
+
+    pub(crate) fn is_secondary(&self, password: &Password) -> bool {
+        self.secondary.as_ref() == Some(password)
+    }
+
+    /// Returns a proof that this side has the account. The other side compares it with its
+    /// [`accepted_proofs`](Self::accepted_proofs). A proof for one `purpose` is not valid for another.
     pub fn prove(&self, purpose: &str, parts: &[&[u8]]) -> [u8; 32] {
-        let mut mac = Mac::new(&self.key, purpose);
+        self.proof(&self.primary, purpose, parts)
+    }
+
+    /// The right proofs of a peer whose certificate names `certified`, always in the same order.
+    pub fn accepted_proofs(
+        &self,
+        certified: Option<&str>,
+        purpose: &str,
+        parts: &[&[u8]],
+    ) -> Vec<[u8; 32]> {
+        self.accepted(certified).map(|password| self.proof(password, purpose, parts)).collect()
+    }
+
+    fn proof(&self, password: &Password, purpose: &str, parts: &[&[u8]]) -> [u8; 32] {
+        let mut mac = Mac::new(&password.key, purpose);
         mac.add(self.access_key.as_bytes());
         parts.iter().for_each(|part| mac.add(part));
         mac.finish()
@@ -102,7 +164,7 @@ impl Credentials {
     }
 
     pub fn secret(&self) -> &str {
-        &self.secret
+        &self.primary.text
     }
 
     /// Signs a request for one server and the current time. A forwarded request keeps the client's
@@ -110,29 +172,36 @@ impl Credentials {
     pub fn sign_for(&self, request: &mut Command, to: SocketAddr, now: Millis) {
         if let Some(client) = forwarded::client(request) {
             let purpose = BindingPurpose::Forwarded { client };
-            let binding = SignatureBinding::make(&self.key, purpose, request, to, now);
+            let binding = SignatureBinding::make(&self.primary.key, purpose, request, to, now);
             request.remark = Some(forwarded::remark(client, &binding).into());
             return;
         }
         while request.fields.remove(BINDING_FIELD).is_some() {}
-        request.fields.set(ACCESS_KEY, self.access_key.as_str());
-        if let Some(token) = &self.token {
-            request.fields.set(SECURITY_TOKEN, token.as_str());
-        }
-        let binding = SignatureBinding::make(&self.key, BindingPurpose::Request, request, to, now);
+        self.name_signer(request);
+        let binding =
+            SignatureBinding::make(&self.primary.key, BindingPurpose::Request, request, to, now);
         request.fields.push(BINDING_FIELD, binding);
         self.sign(request);
     }
 
     /// Signs the values of the fields and the body, like the official clients.
     pub fn sign(&self, request: &mut Command) {
-        request.fields.set(ACCESS_KEY, self.access_key.as_str());
+        self.name_signer(request);
+        while request.fields.remove(SIGNATURE_FIELD).is_some() {}
+        let signature = self.primary.key.sign(request);
+        request.fields.push(SIGNATURE_FIELD, signature);
+    }
+
+    fn name_signer(&self, request: &mut Command) {
+        // The field may come from a client whose request a server repeats.
+        while request.fields.remove(IMPERSONATOR_FIELD).is_some() {}
+        request.fields.set(ACCESS_KEY, self.impersonated.as_deref().unwrap_or(&self.access_key));
+        if self.impersonated.is_some() {
+            request.fields.push(IMPERSONATOR_FIELD, self.access_key.as_str());
+        }
         if let Some(token) = &self.token {
             request.fields.set(SECURITY_TOKEN, token.as_str());
         }
-        while request.fields.remove(SIGNATURE_FIELD).is_some() {}
-        let signature = self.key.sign(request);
-        request.fields.push(SIGNATURE_FIELD, signature);
     }
 }
 
@@ -149,6 +218,7 @@ mod tests {
     use skua_protocol::header::ExtFields;
 
     use super::*;
+    use crate::SigningKey;
 
     #[test]
     fn a_request_signed_twice_is_signed_once() {

@@ -11,7 +11,9 @@ mod acl_table;
 mod attestation;
 mod authorizer;
 pub mod binding;
+mod cluster_keys;
 mod credentials;
+mod denials;
 pub mod forwarded;
 mod ip;
 mod placeholder;
@@ -26,12 +28,14 @@ pub use acl_table::{
 };
 pub use attestation::{AttestationSigner, SignerAttestation};
 pub use authorizer::{
-    AuthCheckKind, AuthError, AuthorizedRequest, Authorizer, AuthorizerOptions, DenialCounts,
-    Principal, RequestOrigin, Signer, WhiteList,
+    AuthCheckKind, AuthError, AuthorizedRequest, Authorizer, AuthorizerOptions, Principal,
+    RequestOrigin, Signer, WhiteList,
 };
+pub use cluster_keys::{ClusterKeys, ClusterKeysError};
 pub use credentials::{Credentials, CredentialsError};
+pub use denials::DenialCounts;
 pub use ip::{IpNetwork, IpNetworkError};
 pub use placeholder::is_placeholder;
 pub use resource::{Action, Resource, ResourcePattern, ResourceType};
-pub use sign::{ACCESS_KEY, PASSWORD_PROOF_FIELD, SIGNATURE_FIELD, SigningKey};
+pub use sign::{ACCESS_KEY, PASSWORD_PROOF_FIELD, SIGNATURE_FIELD, SigningKey, signer_name};
 pub use throttle::{AuthThrottle, ThrottleDecision, ThrottleTicket};

@@ -16,6 +16,8 @@ pub(crate) const BINDING_PREFIX: &str = "skua1 ";
 
 /// The field with the name of the sender.
 pub const ACCESS_KEY: &str = "AccessKey";
+/// Only in Skua: the super user who signs a request in the name of the user in [`ACCESS_KEY`].
+pub(crate) const IMPERSONATOR_FIELD: &str = "AccessImpersonator";
 /// The field with the signature.
 pub const SIGNATURE_FIELD: &str = "Signature";
 /// Only in Skua: the field of `AuthGetUser` with a [proof](SigningKey::password_proof) of a password.
@@ -33,6 +35,40 @@ pub struct SigningKey {
     signature: hmac::Key,
     /// For proofs between Skua's servers and tools.
     mac: hmac::Key,
+}
+
+/// The proved `user` of a request for people, with the super user who has signed for it.
+pub fn signer_name(user: &str, request: &Command) -> String {
+    match request.fields.get(IMPERSONATOR_FIELD) {
+        Some(impersonator) => format!("{user} (by {impersonator})"),
+        None => user.to_owned(),
+    }
+}
+
+/// A password with its key.
+#[derive(Clone)]
+pub(crate) struct Password {
+    pub text: String,
+    pub key: SigningKey,
+    is_public: bool,
+}
+
+impl Password {
+    pub(crate) fn new(text: &str) -> Self {
+        let is_public = crate::is_placeholder(text);
+        Self { text: text.to_owned(), key: SigningKey::new(text), is_public }
+    }
+
+    /// Returns true if everybody can guess the password, so that it proves nothing.
+    pub(crate) fn is_public(&self) -> bool {
+        self.is_public
+    }
+}
+
+impl PartialEq for Password {
+    fn eq(&self, other: &Self) -> bool {
+        self.text == other.text
+    }
 }
 
 /// The parts of a request that a correct signature covers.

@@ -1,19 +1,22 @@
 //! The audit log: `config/changes.log`, with one line of JSON for each administrative change.
-//! `request/audit.rs` makes the entries.
+//! `request/audit.rs` makes the entries. Name servers have such a log, too.
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::sync::{Condvar, Mutex};
 
+use skua_acl::DenialCounts;
 use skua_protocol::body::AuditEntry;
-use skua_protocol::json;
 use skua_protocol::sync::{lock, lock_when};
+use skua_protocol::{Millis, json};
 use skua_store::ConfigFiles;
 use skua_store::disk::DiskResult;
 
 pub(crate) const AUDIT_LOG_FILE: &str = "changes.log";
 /// Has the changes that need a right on the cluster once more, so that other users cannot push them out.
 const CLUSTER_AUDIT_LOG_FILE: &str = "cluster-changes.log";
+/// Has the refusals of access control, so that strangers cannot push changes out.
+const REFUSALS_FILE: &str = "refusals.log";
 /// At this length the file becomes the backup, and the older backup is deleted.
 pub(crate) const FILE_LEN_MAX: u64 = 2 << 20;
 /// Longer texts of an entry are cut.
@@ -21,7 +24,7 @@ const TEXT_LEN_MAX: usize = 2048;
 /// Maximum number of entries of one write. They must fit into one file.
 const ENTRIES_PER_WRITE_MAX: usize = 64;
 
-pub(crate) struct AuditLog {
+pub struct AuditLog {
     files: ConfigFiles,
     /// Each entry with whether it belongs into [`CLUSTER_AUDIT_LOG_FILE`].
     unsaved: Mutex<Vec<(AuditEntry, bool)>>,
@@ -43,7 +46,7 @@ impl Drop for AuditTargetGuard<'_> {
 }
 
 impl AuditLog {
-    pub(crate) fn new(files: ConfigFiles) -> Self {
+    pub fn new(files: ConfigFiles) -> Self {
         let (unsaved, saving, targets, freed) = Default::default();
         Self { files, unsaved, saving, targets, freed }
     }
@@ -57,10 +60,8 @@ impl AuditLog {
     }
 
     /// Adds an entry for the next [`save`](Self::save). Does not wait for the disk.
-    pub(crate) fn add(&self, mut change: AuditEntry, is_of_cluster: bool) {
-        for text in [&mut change.user, &mut change.target, &mut change.old, &mut change.new] {
-            *text = escaped(text);
-        }
+    pub fn add(&self, mut change: AuditEntry, is_of_cluster: bool) {
+        escape(&mut change);
         let AuditEntry { user, address, action, target: name, old, new, .. } = &change;
         tracing::info!(action, name, user, address, old, new, "changed by request");
         lock(&self.unsaved).push((change, is_of_cluster));
@@ -72,39 +73,54 @@ impl AuditLog {
 
     /// Writes the new entries. A failure is only logged, because the changes are made already and
     /// because operators must be able to delete topics on a full disk.
-    pub(crate) fn save(&self) {
+    pub fn save(&self) {
         let _saving = lock(&self.saving);
         let changes = std::mem::take(&mut *lock(&self.unsaved));
         for changes in changes.chunks(ENTRIES_PER_WRITE_MAX) {
-            for file in [AUDIT_LOG_FILE, CLUSTER_AUDIT_LOG_FILE] {
-                let changes = changes
-                    .iter()
-                    .filter(|(_, is_of_cluster)| file == AUDIT_LOG_FILE || *is_of_cluster);
-                let lines: String = changes.map(|(one, _)| json::to_string(one) + "\n").collect();
-                if !lines.is_empty()
-                    && let Err(error) =
-                        self.files.append_lines(file, lines.as_bytes(), FILE_LEN_MAX)
-                {
-                    skua_coverage::error!(%error, "changes are missing in the audit log");
-                }
-            }
+            self.append(AUDIT_LOG_FILE, changes.iter().map(|(one, _)| one));
+            let of_cluster = changes.iter().filter(|(_, is_of_cluster)| *is_of_cluster);
+            self.append(CLUSTER_AUDIT_LOG_FILE, of_cluster.map(|(one, _)| one));
         }
     }
 
-    /// The newest entries, the newest first. Leaves out lines that a crash has damaged.
-    pub(crate) fn newest(&self, count: usize) -> DiskResult<Vec<AuditEntry>> {
+    /// Writes the new refusals.
+    pub fn save_refusals(&self, denials: &DenialCounts, now: Millis) {
+        let _saving = lock(&self.saving);
+        let mut entries = denials.take_audited(now);
+        entries.iter_mut().for_each(escape);
+        entries.chunks(ENTRIES_PER_WRITE_MAX).for_each(|some| self.append(REFUSALS_FILE, some));
+    }
+
+    fn append<'a>(&self, file: &str, entries: impl IntoIterator<Item = &'a AuditEntry>) {
+        let lines: String = entries.into_iter().map(|one| json::to_string(one) + "\n").collect();
+        if !lines.is_empty()
+            && let Err(error) = self.files.append_lines(file, lines.as_bytes(), FILE_LEN_MAX)
+        {
+            skua_coverage::error!(%error, "changes are missing in the audit log");
+        }
+    }
+
+    /// The newest changes or refusals, the newest first. Leaves out lines that a crash has damaged.
+    pub fn newest(&self, count: usize, refused: bool) -> DiskResult<Vec<AuditEntry>> {
         self.save();
         let _saving = lock(&self.saving);
-        let (all, of_cluster) = (
-            self.files.read_lines(AUDIT_LOG_FILE)?,
-            self.files.read_lines(CLUSTER_AUDIT_LOG_FILE)?,
-        );
+        let (all, of_cluster) = if refused {
+            (self.files.read_lines(REFUSALS_FILE)?, Vec::new())
+        } else {
+            (self.files.read_lines(AUDIT_LOG_FILE)?, self.files.read_lines(CLUSTER_AUDIT_LOG_FILE)?)
+        };
         let is_end = |byte: &u8| *byte == b'\n';
         let known: HashSet<&[u8]> = all.rsplit(is_end).collect();
         let lines = all
             .rsplit(is_end)
             .chain(of_cluster.rsplit(is_end).filter(|line| !known.contains(line)));
         Ok(lines.filter_map(|line| json::from_slice(line).ok()).take(count).collect())
+    }
+}
+
+fn escape(entry: &mut AuditEntry) {
+    for text in [&mut entry.user, &mut entry.target, &mut entry.old, &mut entry.new] {
+        *text = escaped(text);
     }
 }
 

@@ -33,7 +33,7 @@ use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::sync::{Arc, Mutex};
 
 use arc_swap::{ArcSwap, Guard};
-use skua_acl::{AclTable, AclTableError, Authorizer};
+use skua_acl::{AclTable, AclTableError, Authorizer, ClusterKeys};
 use skua_config::Settings;
 use skua_protocol::Millis;
 use skua_protocol::message_id::UniqueIdSource;
@@ -70,7 +70,7 @@ use crate::stats::BrokerCounters;
 use crate::suspended::SuspendedRequests;
 use crate::tables::MetadataTables;
 use crate::users::cipher::UserCipher;
-use crate::users::{self, UserChangeError, UserTable};
+use crate::users::{self, UserChangeError, UserTable, UsersError};
 use queues::RoundRobin;
 use slave::SlaveState;
 use transactions::Transactions;
@@ -138,6 +138,7 @@ impl Broker {
             broker_addr,
             replica_set,
             takes_files,
+            cluster_keys,
             replication,
             ha_address,
             process_id,
@@ -155,9 +156,9 @@ impl Broker {
         let users = UserTable::open(
             file(users::USERS_FILE).private(),
             &settings.auth,
-            UserCipher::of(&settings),
+            UserCipher::new(&settings, &cluster_keys),
         )?;
-        users.add_configured(&settings.auth)?;
+        users.add_configured().map_err(UsersError::from)?;
         let log_end = store.appended();
         let tables =
             MetadataTables::open(&settings, budget, trace_topic, users, file, log_end, now)?;
@@ -278,7 +279,7 @@ impl Broker {
             topics.save()?;
             return Err(OpenError::BatchTopicsRestored);
         }
-        broker.tables.users.add_configured(&broker.settings().auth)?;
+        broker.tables.users.add_configured().map_err(UsersError::from)?;
         broker.queues().tell_store_topic_kinds();
         if broker.settings().broker.enable_calc_filter_bit_map {
             let filters = broker.filters.clone();
@@ -307,6 +308,11 @@ impl Broker {
         change: impl FnOnce(&AclTable) -> Result<AclTable, AclTableError>,
     ) -> Result<(), UserChangeError> {
         self.tables.users.change(change)
+    }
+
+    /// Takes the new content of `clusterKeyFile`. May wait for the disk.
+    pub fn set_cluster_keys(&self, keys: &ClusterKeys) {
+        self.metadata_log().set_user_cipher(UserCipher::new(&self.settings(), keys));
     }
 
     /// The settings as they are now, for a short look.

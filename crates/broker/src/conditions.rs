@@ -6,6 +6,7 @@ use skua_protocol::body::{
     BrokerStatus, ConsumeType, DeadLetters, GroupSummary, MessageModel, TieredState,
 };
 use skua_protocol::record::Record;
+use skua_protocol::tolerated::UsersInLog;
 use skua_protocol::{Millis, QueueId, names};
 use skua_store::LogHealth;
 
@@ -57,6 +58,14 @@ impl Broker {
             offset_table_percent: Some(self.tables.offsets.percent_taken()).filter(|it| *it >= 50),
             certificate_end: self.runtime.certificate_end().map(|end| end.0),
             rules_not_enforced: self.rules_not_enforced(),
+            users_in_log: self.users_in_log().filter(|it| match it {
+                UsersInLog::Missing => {
+                    self.has_copies() && self.tables.users.cluster_keys().is_empty()
+                }
+                UsersInLog::ByPasswords | UsersInLog::Unreadable(_) => true,
+                UsersInLog::ByKeys(_) => false,
+            }),
+            access_report_only: self.authorizer.only_reports(),
             failed_deletions: self.deletions.failed().filter(|_| self.is_master()),
             tables_percent: Some(self.tables.quota.percent_taken(store)).filter(|it| *it >= 50),
             undeleted_topics: self.tables.unemptied.len(),
@@ -125,6 +134,16 @@ impl Broker {
         let own =
             producers.chain(consumers).filter(|it| i32::from(it.peer.local_addr().port()) == port);
         own.map(|member| member.client_id.clone()).collect::<std::collections::BTreeSet<_>>().len()
+    }
+
+    /// `None` if the broker checks no users.
+    pub(crate) fn users_in_log(&self) -> Option<UsersInLog> {
+        self.settings().auth.authentication_enabled.then(|| self.tables.users.in_log())
+    }
+
+    /// Whether another broker takes over from this master's log, by an election or by a restore.
+    fn has_copies(&self) -> bool {
+        self.is_master() && (self.replica_set.has_elections || self.tiered.is_some())
     }
 
     /// The number of users whose rules have no effect, because authorization is off.

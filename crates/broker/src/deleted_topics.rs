@@ -185,9 +185,13 @@ impl DeletedTopics {
     /// Forgets the deletions before `log_begin`, because the log has none of their messages. Returns
     /// their topics.
     pub(crate) fn expire(&self, log_begin: PhysicalOffset) -> Vec<String> {
-        let mut deletions = lock(&self.deletions);
-        let expired = deletions.extract_if(.., |_, position| *position < log_begin.0);
-        expired.map(|(topic, _)| topic).collect()
+        let mut expired = Vec::new();
+        lock(&self.deletions).retain(|topic, position| {
+            let stays = *position >= log_begin.0;
+            expired.extend((!stays).then(|| topic.clone()));
+            stays
+        });
+        expired
     }
 
     /// See [`ConfigFile::export`].

@@ -461,12 +461,14 @@ mod tests {
     fn forbidden_topics_are_kept_per_group() {
         let files = memory_files();
         let table = open(&files);
-        table.set_readable("g", "t", false, &TableWriter::BROKER, Millis(1));
+        table
+            .set_readable("g", "t", false, &TableWriter::BROKER, Millis(1))
+            .expect("there is room");
         assert!(!table.may_read("g", "t"));
         assert!(table.may_read("g", "u"));
         table.export().expect("memory");
         assert!(!open(&files).may_read("g", "t"));
-        table.set_readable("g", "t", true, &TableWriter::BROKER, Millis(1));
+        table.set_readable("g", "t", true, &TableWriter::BROKER, Millis(1)).expect("there is room");
         assert!(table.may_read("g", "t"));
     }
 

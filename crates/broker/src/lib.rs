@@ -66,6 +66,7 @@ mod topic_table;
 mod transaction;
 mod users;
 
+pub use audit_log::AuditLog;
 pub use broker::acting::members::PeerReplicas;
 pub use broker::controlled::{
     IS_DEGRADED_FIELD, IS_LEARNER_FIELD, IS_SKUA_FIELD, KNOWN_EPOCH_FIELD,

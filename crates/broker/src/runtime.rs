@@ -8,6 +8,7 @@ use skua_protocol::body::{Epoch, RaftStatus, RouteData};
 use skua_protocol::memory::MemoryBudget;
 use skua_protocol::request::{ExchangeBrokerHaInfo, HandOver, RaftControl, TakeOver};
 use skua_protocol::service::BoxFuture;
+use skua_protocol::tolerated::AccessReport;
 use skua_protocol::{Command, Millis, PhysicalOffset};
 
 /// The kinds of a broker's timed work. Each has its own thread, so that it cannot delay the others.
@@ -125,6 +126,8 @@ pub trait BrokerRuntime: Send + Sync + 'static {
     fn certificate_end(&self) -> Option<Millis> {
         None
     }
+    /// Adds the state of TLS at the broker's ports.
+    fn report_tls(&self, _report: &mut AccessReport) {}
     /// `at` as `yyyy-MM-dd#HH:mm:ss:SSS` in the machine's time zone.
     fn local_text(&self, at: Millis) -> String;
     /// Writes the changed keys of `settings` to the configuration file, for the next start. Does

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
+use skua_acl::ClusterKeys;
 use skua_config::{BrokerRole, Environment, FlushDiskType, Properties, ServerRole, Settings};
 use skua_protocol::blocking::as_deadline_thread;
 use skua_protocol::body::{
@@ -55,6 +56,12 @@ pub(crate) struct TestRuntime {
     pub routes: Mutex<HashMap<String, RouteData>>,
     /// Requests that this broker has sent to others with its own account.
     pub in_own_name: Mutex<Vec<Command>>,
+}
+
+/// The keys with these numbers, such as `1,2`. Tests write them in place of the name of the file.
+pub(crate) fn cluster_keys(numbers: &str) -> ClusterKeys {
+    let lines = numbers.split(',').map(|number| format!("{number} {number:A<43}=\n"));
+    ClusterKeys::parse(&String::from_iter(lines)).expect("valid")
 }
 
 /// A region that cannot be written to the test's configuration file.
@@ -250,11 +257,14 @@ impl TestBroker {
             routes: Mutex::default(),
             in_own_name: Mutex::default(),
         });
+        let cluster_keys =
+            settings.auth.cluster_key_file.as_deref().map(cluster_keys).unwrap_or_default();
         let replication = ScriptedReplication::new(store.clone(), &settings);
         let broker = Broker::new(
             BrokerOptions {
                 replica_set: crate::ReplicaSetOptions::of(&settings),
                 takes_files: false,
+                cluster_keys,
                 settings: Arc::new(settings),
                 store: store.shared(),
                 tiered: None,

@@ -14,7 +14,7 @@ use arc_swap::ArcSwap;
 use serde::Deserialize;
 use skua_acl::{
     AclTable, AclTableError, AuthorizerOptions, Credentials, CredentialsError, User, UserType,
-    WhiteList,
+    WhiteList, is_placeholder,
 };
 use skua_config::{AuthConfig, Settings};
 use skua_protocol::sync::lock;
@@ -61,10 +61,16 @@ pub enum UserChangeError {
     TooLong { len: usize },
     #[error(
         "this broker cannot read the newest users in its log. It needs authenticationEnabled=true, \
-         and the earlier passwords in initAuthenticationUser and innerClientAuthenticationCredentials. \
-         Set these keys again, or let a broker lead that has the newest users"
+         and one of their keys in clusterKeyFile. A log of Skua 0.3.0 needs the earlier passwords in \
+         initAuthenticationUser and innerClientAuthenticationCredentials instead. Give it these, or let a \
+         broker lead that has the newest users"
     )]
     OtherKey,
+    #[error(
+        "the next start would create {0} again, with the password in initAuthenticationUser. Remove that \
+         user from the files of all brokers and restart them first, or disable the user"
+    )]
+    Configured(String),
 }
 
 pub(crate) struct UserTable {
@@ -72,8 +78,10 @@ pub(crate) struct UserTable {
     file: ConfigFile,
     /// Held during a change. Has the length of the users in the file.
     changing: Mutex<usize>,
-    /// `None`: users do not travel between brokers.
-    seal: Option<cipher::UserCipher>,
+    /// The users in the configuration.
+    configured: AclTable,
+    /// The name of the brokers' account.
+    brokers: Option<String>,
     /// Locked after `changing`, and never during a write.
     logged: Mutex<logged::UserChangeState>,
 }
@@ -82,33 +90,55 @@ impl UserTable {
     pub(crate) fn open(
         file: ConfigFile,
         config: &AuthConfig,
-        seal: Option<cipher::UserCipher>,
+        cipher: cipher::UserCipher,
     ) -> Result<Self, UsersError> {
         let acl_table = file.load(AclTable::from_json)?.unwrap_or_default();
         let users = Self {
             changing: Mutex::new(json_len(&acl_table)),
             acl_table: Arc::new(ArcSwap::from_pointee(acl_table)),
             file,
-            seal,
+            configured: configured_users(config)?,
+            brokers: inner_credentials(config)?.map(|it| it.access_key().to_owned()),
             logged: Mutex::default(),
         };
-        warn_of_passwords(&users.acl_table.load(), &configured_users(config)?);
+        lock(&users.logged).cipher = cipher;
+        warn_of_passwords(&users.acl_table.load(), &users.configured);
         Ok(users)
     }
 
-    /// Adds the users in the configuration, if they do not exist.
-    pub(crate) fn add_configured(&self, config: &AuthConfig) -> Result<(), UsersError> {
+    /// Adds the users in the configuration, or gives them their configured passwords.
+    pub(crate) fn add_configured(&self) -> Result<(), UserChangeError> {
+        self.take_configured(|_| true)
+    }
+
+    /// Whether the configuration decides the passwords of a stored user. Only the brokers' account changes
+    /// in this way. An administrator changes by a command, which an old file must not undo.
+    fn overrules(&self, own: &User, stored: &User) -> bool {
+        stored.has_placeholder()
+            || self.brokers.as_ref() == Some(&own.name) && own.overrules(stored)
+    }
+
+    fn take_configured(&self, is_wanted: impl Fn(&&User) -> bool) -> Result<(), UserChangeError> {
+        let with_own = |stored: &AclTable| {
+            self.configured
+                .users(None)
+                .filter(&is_wanted)
+                .filter(|own| stored.user(&own.name).is_none_or(|it| self.overrules(own, it)))
+                .cloned()
+                .fold(stored.clone(), AclTable::with_user)
+        };
         let stored = self.acl_table.load_full();
-        let with_own = with_own((*stored).clone(), config)?;
-        if with_own.differences(&stored).next().is_some() {
-            self.change(|_| Ok(with_own))?;
+        let new = with_own(&stored);
+        if self.configured.users(None).any(|it| new.user(&it.name) != stored.user(&it.name)) {
+            self.change(|stored| Ok(with_own(stored)))?;
         }
         Ok(())
     }
 
     /// Whether the log would get no other users than those in the configuration.
     pub(crate) fn are_only_configured(&self) -> bool {
-        self.seal.as_ref().is_none_or(|seal| self.acl_table.load().to_json() == seal.configured)
+        lock(&self.logged).keys().is_empty()
+            || self.acl_table.load().to_json() == self.configured.to_json()
     }
 
     /// Makes the change of a request, which may only be about the user `name`. Only a change at the
@@ -128,6 +158,13 @@ impl UserTable {
         }
         let current = self.acl_table.load_full();
         let mut acl_table = change(&current)?;
+        let is_deleted = current.user(name).is_some() && acl_table.user(name).is_none();
+        if is_deleted
+            && self.configured.user(name).is_some()
+            && self.brokers.as_deref() != Some(name)
+        {
+            return Err(UserChangeError::Configured(name.to_owned()));
+        }
         if is_master {
             acl_table.version = now.0.max(acl_table.version.saturating_add(1));
             if acl_table.origin == 0 {
@@ -150,12 +187,11 @@ impl UserTable {
             self.save(acl_table)?;
         }
         *len = new_len;
-        let journal = &mut lock(&self.logged).journal;
+        let mut logged = lock(&self.logged);
+        let (has_keys, journal) = (!logged.keys().is_empty(), &mut logged.journal);
         // An answer needs the group's agreement even if nothing has changed.
         journal.touch();
-        if self.seal.is_some()
-            && (current.user(name), self.acl_table.load().user(name)) != (None, None)
-        {
+        if has_keys && (current.user(name), self.acl_table.load().user(name)) != (None, None) {
             journal.note(name);
         }
         Ok(())
@@ -211,6 +247,8 @@ fn warn_of_passwords(stored: &AclTable, configured: &AclTable) {
     for user in stored.users(None) {
         let name = &user.name;
         match (configured.user(name), user.has_placeholder()) {
+            // A certificate proves this account.
+            (Some(own), _) if own.has_placeholder() => {}
             (Some(_), true) => skua_coverage::warn!(
                 "the stored password of {name} was the name of a variable, so the configured password \
                  replaces it. Strangers may have used it: check mqadmin listUser and listAcl"
@@ -219,45 +257,41 @@ fn warn_of_passwords(stored: &AclTable, configured: &AclTable) {
                 "nobody can log in as {name}, because the stored password is the name of a variable: \
                  set another one with mqadmin updateUser"
             ),
-            (Some(own), false) if !own.has_password_of(user) => skua_coverage::warn!(
+            (Some(own), false) if !own.overrules(user) => skua_coverage::warn!(
                 "the configured password of {name} differs from the one in config/{USERS_FILE}. The stored \
-                 password counts: change it with mqadmin updateUser"
+                 password counts: docs/run/secrets.md says how to change it"
             ),
             _ => {}
         }
     }
 }
 
-/// Adds the users in the configuration, if they do not exist.
-fn with_own(mut acl_table: AclTable, config: &AuthConfig) -> Result<AclTable, UsersError> {
+/// The users in the configuration.
+pub fn configured_users(config: &AuthConfig) -> Result<AclTable, UsersError> {
     #[derive(Deserialize, Default)]
-    #[serde(default)]
+    #[serde(default, rename_all = "camelCase")]
     struct InitialUser {
         username: String,
         password: String,
+        secondary_password: Option<String>,
     }
+    let mut acl_table = AclTable::default();
     if let Some(text) = given(config.init_authentication_user.as_deref()) {
         let first: InitialUser =
             json::from_slice(text.as_bytes()).map_err(|_| UsersError::InitialUser)?;
         if first.username.trim().is_empty() || first.password.trim().is_empty() {
             return Err(UsersError::InitialUserIncomplete);
         }
-        if skua_acl::is_placeholder(&first.password) {
+        if first.secondary_password.iter().chain([&first.password]).any(|it| is_placeholder(it)) {
             return Err(UsersError::Placeholder);
         }
-        acl_table =
-            acl_table.with_user(User::new(&first.username, &first.password, UserType::Super));
+        let user = User::new(&first.username, &first.password, UserType::Super);
+        acl_table = acl_table.with_user(user.with_secondary(first.secondary_password.as_deref()));
     }
     if let Some(inner) = inner_credentials(config)? {
-        acl_table =
-            acl_table.with_user(User::new(inner.access_key(), inner.secret(), UserType::Super));
+        acl_table = acl_table.with_user(inner.user());
     }
     Ok(acl_table)
-}
-
-/// The users in the configuration, for a server that has no others.
-pub fn configured_users(config: &AuthConfig) -> Result<AclTable, UsersError> {
-    with_own(AclTable::default(), config)
 }
 
 /// Whether the account that brokers use is also an administrator's. True if it is the first user,
@@ -301,6 +335,7 @@ pub(crate) fn authorizer_rules(
         broker_account_is_admin: broker_account_is_admin(auth, acl_table)?,
         addresses: own_addresses(auth, address),
         bound_only: auth.bound_signatures_only,
+        report_only: auth.access_control_report_only,
     })
 }
 
@@ -325,8 +360,10 @@ mod tests {
     use crate::files::tests::memory_files;
 
     fn open(files: &skua_store::ConfigFiles, config: &AuthConfig) -> Result<UserTable, UsersError> {
-        let users = UserTable::open(ConfigFile::new(files.clone(), USERS_FILE), config, None)?;
-        users.add_configured(config).map(|()| users)
+        let users =
+            UserTable::open(ConfigFile::new(files.clone(), USERS_FILE), config, <_>::default())?;
+        users.add_configured()?;
+        Ok(users)
     }
 
     fn with_first(text: &str) -> AuthConfig {
@@ -345,6 +382,14 @@ mod tests {
         let users = open(&files, &again).expect("right");
         let info = users.acl_table().load().user("admin").expect("kept").info_with_password();
         assert_eq!(info.password.as_deref(), Some("one"), "an existing user stays");
+        drop(users);
+        for (first, second) in [("one", "dropped"), ("dropped", "one")] {
+            let text = format!(
+                r#"{{"username":"admin","password":"{first}","secondaryPassword":"{second}"}}"#
+            );
+            let users = open(&files, &with_first(&text)).expect("right");
+            assert!(users.acl_table().load().user("admin") == Some(&user), "{text}");
+        }
     }
 
     #[test]

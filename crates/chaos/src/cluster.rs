@@ -123,6 +123,11 @@ impl Cluster {
                 json!({ "username": ADMIN.0, "password": ADMIN.1 }),
                 json!({ "accessKey": "inner", "secretKey": "inner-secret" })
             );
+            if matches!(machine.role, Role::Broker { .. }) {
+                let file = env::current_dir().expect("a folder").join("cluster.key");
+                std::fs::write(&file, format!("1 {:A<43}=", "")).expect("a file");
+                keys += &format!(" clusterKeyFile={}", file.display());
+            }
         }
         machine.configure(&keys);
     }

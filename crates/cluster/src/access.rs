@@ -6,13 +6,16 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use skua_acl::{PASSWORD_PROOF_FIELD, SigningKey};
 use skua_protocol::Command;
+use skua_protocol::ResponseCode;
 use skua_protocol::body::{AclInfo, PolicyEntryInfo, PolicyInfo, UserInfo};
 use skua_protocol::json::to_vec;
 use skua_protocol::names::AUTHORIZATION_ENABLED_FIELD;
+use skua_protocol::request::GetAccessReport;
 use skua_protocol::request::{
     AuthCreateAcl, AuthCreateUser, AuthDeleteAcl, AuthDeleteUser, AuthGetUser, AuthListAcl,
     AuthListUser, AuthUpdateUser,
 };
+use skua_protocol::tolerated::AccessReport;
 
 use crate::client::{self, ClusterClient, ServerResponse, route};
 use crate::failure::{AdminError, ServerRole};
@@ -72,7 +75,10 @@ impl ClusterAcl {
 
     pub async fn at(cluster: &ClusterClient, addr: &str) -> Result<Self, AdminError> {
         let users = users_at(cluster, addr).await?;
-        let users = users.into_iter().map(|user| UserInfo { password: None, ..user }).collect();
+        let users = users
+            .into_iter()
+            .map(|user| UserInfo { password: None, secondary_password: None, ..user })
+            .collect();
         let (rules, checked) = rules_at(cluster, addr).await?;
         Ok(Self { users, rules, checked, incomplete: BTreeSet::new() })
     }
@@ -144,6 +150,20 @@ pub fn user_info(
         password,
         user_type: is_super.map(|is| if is { "Super" } else { "Normal" }.to_owned()),
         user_status: is_enabled.map(|is| if is { "enable" } else { "disable" }.to_owned()),
+        ..UserInfo::default()
+    }
+}
+
+/// The state of TLS and access control at a broker or a name server, and the clients that the next step of
+/// a change would refuse.
+pub async fn report(cluster: &ClusterClient, addr: &str) -> Result<AccessReport, AdminError> {
+    match cluster.broker(addr, &GetAccessReport {}).await {
+        Err(failure) if failure.is_code(ResponseCode::RequestCodeNotSupported) => {
+            Err(AdminError::other(format!(
+                "the server at {addr} knows neither two passwords nor reports: it must be Skua, newer than 0.3.0"
+            )))
+        }
+        answer => answer?.json(),
     }
 }
 
@@ -209,7 +229,12 @@ impl AclChange {
     /// slaves copy no rules. A failure at one broker does not stop the change at the others.
     pub async fn apply(self, cluster: &ClusterClient, name: &str) -> Result<(), AdminError> {
         let needs_user = matches!(self, Self::AlterUser(_) | Self::PutRule(_));
+        let keeps_old = matches!(&self, Self::AlterUser(it) if it.keep_old_password == Some(true));
         let (request, info) = (self.request()?, cluster.info().await?);
+        // Other brokers would ignore the wish, and refuse the old password at once.
+        for addr in route::members_of(&info, name)?.iter().filter(|_| keeps_old) {
+            report(cluster, addr).await?;
+        }
         let masters = route::some_masters_of(&info, name)?;
         let mut slaves = route::members_of(&info, name)?;
         slaves.retain(|addr| !masters.contains(addr));

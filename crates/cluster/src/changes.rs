@@ -16,11 +16,25 @@ pub async fn newest(
     addr: &str,
     count: usize,
 ) -> Result<Vec<AuditEntry>, AdminError> {
+    let entries = entries(cluster, addr, count, false).await?;
+    entries.ok_or_else(|| AdminError::other(format!("the broker at {addr} has no audit log")))
+}
+
+/// The newest changes or refusals of a broker or a name server. `None` if it has no audit log.
+pub async fn entries(
+    cluster: &ClusterClient,
+    addr: &str,
+    count: usize,
+    refused: bool,
+) -> Result<Option<Vec<AuditEntry>>, AdminError> {
     let count = i32::try_from(count).unwrap_or(i32::MAX);
-    match cluster.broker(addr, &GetChanges { count }).await {
-        Err(failure) if failure.is_code(ResponseCode::RequestCodeNotSupported) => {
-            Err(AdminError::other(format!("the broker at {addr} has no audit log")))
+    match cluster.broker(addr, &GetChanges { count, refused: refused.then_some(true) }).await {
+        Err(failure) if failure.is_code(ResponseCode::RequestCodeNotSupported) => Ok(None),
+        answer => {
+            let mut entries: Vec<AuditEntry> = answer?.json()?;
+            // Skua 0.3.0 always sends its changes.
+            entries.retain(|it| it.action.starts_with("refuse") == refused);
+            Ok(Some(entries))
         }
-        answer => answer?.json(),
     }
 }

@@ -77,7 +77,7 @@ impl MessageGroupQueues {
             || self.topics.contains_key(&config.topic_name)
     }
 
-    /// Whether there is room for a topic of another type. Anybody can ask for that, so half of the memory
+    /// Whether there is room for a topic of another type. Any client of a proxy can cause that, so half of the memory
     /// stays for the topics that need it.
     pub(crate) fn has_room_for_any_type(&self) -> bool {
         self.account.fits(self.account.limit() / 2)

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skua_broker::RecentDeletions;
+use skua_protocol::names::DELETED_TOPICS_KEY;
 
 use crate::name_server_entry::NameServerEntry;
 use crate::parts::NodeParts;
@@ -30,7 +31,8 @@ pub(crate) struct DeletionNotices {
 impl DeletionNotices {
     pub(crate) fn new(parts: Arc<NodeParts>) -> Self {
         let (client, namesrvs) = (parts.client.clone(), parts.name_servers.clone());
-        let entry = NameServerEntry::new("deletedTopics", client, namesrvs, &parts.settings.broker);
+        let entry =
+            NameServerEntry::new(DELETED_TOPICS_KEY, client, namesrvs, &parts.settings.broker);
         Self { parts, entry }
     }
 

@@ -101,6 +101,9 @@ impl BrokerNode {
         open_ports: impl AsyncFnOnce(ServingContext<'_>) -> anyhow::Result<Ports>,
     ) -> anyhow::Result<(Self, Ports)> {
         let auth = PeerAuth::of(&settings)?;
+        let cluster_keys =
+            settings.cluster_key_file().map(|path| runtime.system().cluster_keys(path));
+        let cluster_keys = cluster_keys.transpose()?.unwrap_or_default();
         let group = peers::group_options(&settings)?;
         let mut group =
             group.map(|group| peers::for_machine(group, runtime.system())).transpose()?;
@@ -197,6 +200,7 @@ impl BrokerNode {
             tiered: tiered.clone(),
             runtime: outbound.clone(),
             replica_set: ReplicaSetOptions::of(&settings),
+            cluster_keys,
             takes_files: plan.tables_from_files,
             replication: outbound.replication.clone(),
             address: store_host,

@@ -13,6 +13,7 @@ use skua_ha::{ReplicaProgress, ReplicaStatus, Replicas};
 use skua_protocol::body::{Epoch, RaftStatus, RouteData};
 use skua_protocol::memory::MemoryBudget;
 use skua_protocol::service::BoxFuture;
+use skua_protocol::tolerated::AccessReport;
 use skua_protocol::{Command, Millis, PhysicalOffset, ResponseCode};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
@@ -85,6 +86,10 @@ impl BrokerRuntime for OutboundCalls {
 
     fn memory(&self) -> MemoryBudget {
         self.runtime.system().memory()
+    }
+
+    fn report_tls(&self, report: &mut AccessReport) {
+        self.runtime.system().report_tls(report);
     }
 
     fn certificate_end(&self) -> Option<Millis> {

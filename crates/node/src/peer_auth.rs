@@ -22,7 +22,7 @@ impl PeerAuth {
         let auth = &settings.auth;
         let guarded =
             auth.authentication_enabled || auth.authorization_enabled || settings.broker.acl_enable;
-        Ok(Self { account, guarded })
+        Ok(Self { account, guarded: guarded && !auth.access_control_report_only })
     }
 
     /// False if the other brokers would refuse a question, because this broker has no account.

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{AbortHandle, Either, abortable, select};
+use skua_acl::ClusterKeys;
 use skua_broker::MachineInfo;
 use skua_broker::ScheduledTaskKind;
 use skua_config::Settings;
@@ -16,6 +17,7 @@ use skua_protocol::blocking::as_deadline_thread;
 use skua_protocol::memory::MemoryBudget;
 use skua_protocol::request::Request;
 use skua_protocol::service::{BoxFuture, Service};
+use skua_protocol::tolerated::AccessReport;
 use skua_protocol::{Command, Millis};
 use skua_raft::RaftOptions;
 use skua_remoting::{CallError, DialError, RpcHook, ServerCheck, read_answer};
@@ -61,12 +63,15 @@ pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
+/// A stream, with the user that the other side's certificate names.
+pub type CertifiedStream = (Box<dyn Stream>, Option<Arc<str>>);
+
 /// A connection that another server has opened.
 pub struct AcceptedConnection {
     pub remote: SocketAddr,
     pub local: SocketAddr,
     /// Ends after the TLS handshake, if there is one. Has no time limit.
-    pub stream: BoxFuture<io::Result<Box<dyn Stream>>>,
+    pub stream: BoxFuture<io::Result<CertifiedStream>>,
 }
 
 /// A port for replication, or for the members of a Raft group.
@@ -153,6 +158,10 @@ pub trait OperatingSystem: Send + Sync {
     fn certificate_end(&self) -> Option<Millis> {
         None
     }
+    /// See [`BrokerRuntime::report_tls`](skua_broker::BrokerRuntime::report_tls).
+    fn report_tls(&self, _report: &mut AccessReport) {}
+    /// Reads a `clusterKeyFile`.
+    fn cluster_keys(&self, path: &str) -> anyhow::Result<ClusterKeys>;
     /// See [`BrokerRuntime::local_text`](skua_broker::BrokerRuntime::local_text).
     fn local_text(&self, at: Millis) -> String;
     /// See [`BrokerRuntime::save_settings`](skua_broker::BrokerRuntime::save_settings).

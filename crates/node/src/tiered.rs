@@ -63,13 +63,8 @@ fn cannot_use(settings: &Settings) -> String {
 
 /// Returns a warning if the broker has users that are not in its log.
 pub fn missing_in_backup(settings: &Settings) -> Option<&'static str> {
-    let auth = &settings.auth;
-    let accounts = [&auth.init_authentication_user, &auth.inner_client_authentication_credentials];
-    let is_given =
-        |account: &&Option<String>| account.as_ref().is_some_and(|it| !it.trim().is_empty());
-    (auth.authentication_enabled && !accounts.iter().all(is_given)).then_some(
-        "the backup lacks the users and rules of config/auth.json, because the log has them only with \
-         initAuthenticationUser and innerClientAuthenticationCredentials",
+    (settings.auth.authentication_enabled && settings.cluster_key_file().is_none()).then_some(
+        "the users and rules are in the backup only with clusterKeyFile (docs/run/security.md)",
     )
 }
 

@@ -34,6 +34,7 @@ mod response_code;
 mod search;
 pub mod service;
 pub mod sync;
+pub mod tolerated;
 mod topic_queue;
 pub mod units;
 

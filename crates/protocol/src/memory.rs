@@ -125,6 +125,16 @@ impl MemoryBudget {
         self.part(64, 2 * MIB, 64 * MIB)
     }
 
+    /// The number of subscriptions to lite topics. Each needs up to 1 KiB.
+    pub fn lite_subscriptions(self) -> usize {
+        self.part(8 * KIB, 4 * KIB, 1 << 30)
+    }
+
+    /// The number of clients with such subscriptions. Each needs up to 2 KiB.
+    pub fn lite_clients(self) -> usize {
+        self.part(32 * KIB, KIB, 128 * KIB)
+    }
+
     /// The number of pops that are not acknowledged. Each needs about 300 bytes.
     pub fn pending_pops(self) -> usize {
         self.part(4 * KIB, 16 * KIB, 1_000_000)

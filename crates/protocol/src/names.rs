@@ -15,6 +15,11 @@ pub const ORDER_TOPIC_CONFIG: &str = "ORDER_TOPIC_CONFIG";
 /// brokers that are down. The value [`ANY_TOPIC_TYPE`] asks for them whatever the topic's type is.
 pub const MESSAGE_GROUP_QUEUES_FIELD: &str = "messageGroupQueues";
 pub const ANY_TOPIC_TYPE: &str = "anyType";
+/// The value of [`MESSAGE_GROUP_QUEUES_FIELD`] with which a name server changes nothing.
+pub const ONLY_KNOWN_QUEUES: &str = "onlyKnown";
+/// The kinds of keys that brokers write in [`SKUA_NAMESPACE`]. The names of the broker follow.
+pub const DELETED_TOPICS_KEY: &str = "deletedTopics";
+pub const HAD_SLAVES_KEY: &str = "hadSlaves";
 /// Only in Skua: a field of a tool's question for a route. A name server does not record it as a refusal.
 pub const PROBE_FIELD: &str = "probe";
 /// The topic attribute that says which messages are allowed.

@@ -629,6 +629,8 @@ requests! {
     GetRefusals = 770046, "SKUA_GET_REFUSALS", Broker, Reads, Cluster(&[Get]);
     /// Skua only: give up the deletions that fail at a master.
     DropDeletions = 770047, "SKUA_DROP_DELETIONS", Broker, Changes, Cluster(&[Update]);
+    /// Skua only: who would be refused after the next step of a change. Name servers answer it, too.
+    GetAccessReport = 770048, "SKUA_GET_ACCESS_REPORT", Broker, Reads, Users(&[Get]);
 }
 
 impl RequestCode {

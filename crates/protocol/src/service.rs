@@ -38,6 +38,10 @@ pub trait Peer: Send + Sync + 'static {
     }
     /// The user who signs the connection's requests, once the signature of one was right.
     fn signed_by(&self, _user: &str) {}
+    /// The user that the client's certificate names, if the server lets certificates name users.
+    fn certified_user(&self) -> Option<&str> {
+        None
+    }
     /// Keeps a clone of `counter` as long as the connection, so that its owner can count connections.
     fn count_in(&self, _counter: &Arc<()>) {}
     /// The address that the client has connected to.

@@ -10,10 +10,10 @@ use skua_config::Settings;
 use skua_grpc::proto::Code;
 use skua_grpc::{Endpoint, GrpcAuthorizer, GrpcError, LocalBroker, SignedUser};
 use skua_node::Runtime;
-use skua_protocol::Command;
 use skua_protocol::pushes::PushBudget;
 use skua_protocol::refusals::{ClientOperation, RefusedRequest};
 use skua_protocol::service::BoxFuture;
+use skua_protocol::{Command, RequestCode};
 use skua_remoting::{BindOptions, Listener, ServerCheck};
 
 use crate::master_forwarder::MasterForwarder;
@@ -78,12 +78,14 @@ struct LocalAuthorizer {
 }
 
 impl LocalAuthorizer {
-    fn refused(&self, user: Option<&str>, refusal: &Denied) -> GrpcError {
+    fn refused(&self, user: Option<&str>, from: IpAddr, what: &str, refusal: &Denied) -> GrpcError {
+        let why = refusal.to_string();
+        self.authorizer.denials.audit((from, 0).into(), user, what, &why, self.runtime.now());
         if let Some(unlogged) = self.authorizer.denials.count(refusal.check(), self.runtime.now()) {
             let who: String = user.unwrap_or("nobody").chars().take(64).collect();
             skua_coverage::warn!(who = %who.escape_debug(), why = %refusal, unlogged_before = unlogged, "gRPC call denied");
         }
-        GrpcError::new(Code::Unauthorized, refusal.to_string())
+        GrpcError::new(Code::Unauthorized, why)
     }
 }
 
@@ -112,7 +114,7 @@ impl GrpcAuthorizer for LocalAuthorizer {
         let (text, signature) =
             signed.map_or(("", ""), |signed| (&*signed.text, &*signed.signature));
         let checked = self.authorizer.check_caller(user, text, signature, from, self.runtime.now());
-        checked.map_err(|refusal| self.refused(user, &refusal))
+        checked.map_err(|refusal| self.refused(user, from, "gRPC call", &refusal))
     }
 
     fn authorize(
@@ -123,7 +125,8 @@ impl GrpcAuthorizer for LocalAuthorizer {
     ) -> Result<(), GrpcError> {
         let user = signed.map(|signed| &*signed.user);
         let admitted = self.authorizer.admit_caller(user, request, from);
-        admitted.map_err(|refusal| self.refused(user, &refusal))
+        let what = || RequestCode::from_i32(request.code).map_or("UNKNOWN", RequestCode::name);
+        admitted.map_err(|refusal| self.refused(user, from, what(), &refusal))
     }
 
     fn identify(

@@ -448,7 +448,9 @@ async fn open(
         }
         _ => Ok(MaybeTlsStream::plain(socket)),
     };
-    Ok((stream?, client))
+    let mut stream = stream?;
+    shared.tls.admit(&mut stream, client.ip())?;
+    Ok((stream, client))
 }
 
 #[cfg(test)]

@@ -165,6 +165,10 @@ impl Drop for ClientState {
 }
 
 impl Client {
+    pub fn uses_tls(&self) -> bool {
+        self.0.tls.is_some()
+    }
+
     /// Creates a client that answers requests from servers with REQUEST_CODE_NOT_SUPPORTED.
     pub fn new(options: ClientOptions) -> Self {
         Self::with_handler(options, Arc::new(RejectingService))

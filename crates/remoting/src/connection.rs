@@ -442,7 +442,7 @@ impl Connection {
         match (is_tls, mode) {
             (true, TlsMode::Disabled) => return Err(CloseReason::TlsRefused),
             (false, TlsMode::Enforcing) => return Err(CloseReason::PlainRefused),
-            (false, _) => {}
+            (false, _) => self.admit()?,
             (true, _) => {
                 if let Some(tls) = &self.shared().tls {
                     let config = tls.config()?;
@@ -456,6 +456,17 @@ impl Connection {
         }
         self.opening = false;
         Ok(true)
+    }
+
+    /// Notes whether the client has TLS and a certificate.
+    fn admit(&mut self) -> io::Result<()> {
+        let Some(tls) = self.shared().tls.clone() else { return Ok(()) };
+        let client = self.link().remote_addr().ip();
+        tls.admit(&mut self.socket, client)?;
+        if let Some(user) = self.socket.certified_user() {
+            self.link().certified_user.get_or_init(|| user);
+        }
+        Ok(())
     }
 
     /// Returns true if the socket still holds bytes that it has not sent, which happens with TLS.
@@ -598,6 +609,7 @@ impl Connection {
                 self.shared().end_handshake(self.link());
                 self.last_progress = Instant::now();
                 RemotingMetrics::add(&self.metrics().tls_handshakes, 1);
+                self.admit()?;
             }
         }
         let Poll::Ready(n) = read? else {

@@ -32,6 +32,7 @@ pub(crate) struct ConnectionHandle {
     /// The client's address according to a PROXY preamble.
     proxied_addr: OnceLock<Box<SocketAddr>>,
     user: OnceLock<Arc<str>>,
+    pub certified_user: OnceLock<Arc<str>>,
     /// See [`Peer::count_in`].
     counter: OnceLock<Arc<()>>,
     /// The [time](crate::shared::TransportState::clock) when the TLS handshake began; 0 if there is none.
@@ -103,6 +104,7 @@ impl ConnectionHandle {
             local_addr: canonical(local_addr),
             proxied_addr: OnceLock::new(),
             user: OnceLock::new(),
+            certified_user: OnceLock::new(),
             counter: OnceLock::new(),
             handshake: AtomicU64::new(0),
             outgoing_bytes_max: limits.outgoing_bytes_queued_max,
@@ -373,6 +375,10 @@ impl Peer for ConnectionHandle {
             // Another thread may have set the user first. It has checked a signature, too.
             let _ = self.user.set(user.into());
         }
+    }
+
+    fn certified_user(&self) -> Option<&str> {
+        self.certified_user.get().map(|user| &**user)
     }
 
     fn count_in(&self, counter: &Arc<()>) {

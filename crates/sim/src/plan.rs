@@ -311,6 +311,7 @@ const DELAY_LEVELS_KEY: &str = "messageDelayLevel=1s 5s 10s 15s 20s 30s\n";
 
 /// With these keys, brokers keep users and copy them from each other.
 const AUTH_CONF: &str = r#"authenticationEnabled=true
+clusterKeyFile=firstKey
 initAuthenticationUser={"username":"admin","password":"the first one"}
 innerClientAuthenticationCredentials={"accessKey":"brokers","secretKey":"their own"}
 "#;

@@ -262,7 +262,7 @@ pub(crate) fn listen(
 
 fn accepted(socket: Socket<bytes::Bytes>) -> AcceptedConnection {
     let (remote, local) = (socket.remote, socket.local);
-    let stream = Box::pin(std::future::ready(Ok(Box::new(ByteStream::new(socket)) as _)));
+    let stream = Box::pin(std::future::ready(Ok((Box::new(ByteStream::new(socket)) as _, None))));
     AcceptedConnection { remote, local, stream }
 }
 
@@ -383,6 +383,11 @@ impl RpcTransport for SimRpcTransport {
 }
 
 impl OperatingSystem for SimRuntime {
+    /// The name of the file stands for its key.
+    fn cluster_keys(&self, name: &str) -> anyhow::Result<skua_acl::ClusterKeys> {
+        Ok(skua_acl::ClusterKeys::parse(&format!("1 {name:A<43}="))?)
+    }
+
     fn machine(&self) -> skua_broker::MachineInfo {
         skua_broker::MachineInfo { physical_memory: 8 << 30, local_hour: |_| 12 }
     }

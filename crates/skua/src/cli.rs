@@ -161,6 +161,8 @@ pub(crate) struct ConsoleArgs {
     #[arg(long = "name", value_name = "HOST")]
     pub names: Vec<String>,
     #[command(flatten)]
+    pub access: crate::http::console::ConsoleAccess,
+    #[command(flatten)]
     pub log: LogArgs,
 }
 

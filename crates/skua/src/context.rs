@@ -70,6 +70,10 @@ pub(crate) struct ClusterContext {
     /// Use TLS, and trust only servers with a certificate of this authority
     #[arg(long, value_name = "FILE", group = "tls")]
     tls_ca: Option<PathBuf>,
+    /// A name that the certificates of the servers have, if they do not have their addresses
+    #[arg(long, value_name = "NAME", requires = "tls_ca")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    tls_server_name: Option<String>,
     /// Use TLS, and trust every server
     #[arg(long, group = "tls")]
     #[serde(default)]
@@ -93,6 +97,7 @@ impl ClusterContext {
             },
             check_servers: self.tls_ca.is_some(),
             trust: self.tls_ca.clone(),
+            server_name: self.tls_server_name.clone(),
         })
     }
 

@@ -468,10 +468,10 @@ pub(crate) async fn run(args: PlaygroundArgs, mut signals: ShutdownSignals) -> a
     // The traffic ends before the servers stop, because this is dropped first.
     let _demo = args.demo.then(|| DemoTraffic::start(name_servers())).transpose()?;
     if let Some(addr) = console {
-        let (names, health) = (Vec::new(), HealthRegistry::default());
+        let (names, health) = (<_>::default(), HealthRegistry::default());
         let addr =
             http::console::start(addr, names, name_servers(), tool_options()?, &health).await?;
-        tell!("console: http://{addr}/");
+        tell!("console: {addr}");
     }
     if args.demo {
         tell!(

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use skua_acl::ClusterKeys;
 use skua_broker::MachineInfo;
 use skua_config::Settings;
 use skua_node::runtime::{
@@ -15,20 +16,21 @@ use skua_node::runtime::{
 };
 use skua_protocol::memory::MemoryBudget;
 use skua_protocol::service::{BoxFuture, ConnectionId, Peer, Service, ServiceOutcome};
+use skua_protocol::tolerated::AccessReport;
 use skua_protocol::{Command, Millis, ResponseCode};
 use skua_raft::RaftOptions;
-use skua_remoting::tls::{ClientTls, ServerTls};
+use skua_remoting::tls::{ClientTls, MaybeTlsStream, ServerTls, TLS_HANDSHAKE_BYTE, TlsMode};
 use skua_remoting::{
     BindOptions, CallError, Client, ClientOptions, DialError, ProxiedClient, TransportLimits,
     descriptors, dial,
 };
 use skua_store::{RealDisk, StoreOptions, WorkerStep, run_steps};
 use skua_tiered::{Bucket, ObjectSizes};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 
 use crate::memory::MemoryLimits;
-use crate::security::{TlsContext, nonce};
+use crate::security::{TlsContext, nonce, read_cluster_keys};
 use crate::{clock, files};
 
 /// Longest answer that other servers may send. Slaves copy whole tables, which can be longer than the
@@ -37,16 +39,19 @@ const RESPONSE_LEN_MAX: usize = 256 << 20;
 
 /// The runtime of a server. Changed keys are written to `config_file`.
 pub(crate) fn of_server(tls: &TlsContext, config_file: Option<PathBuf>) -> Runtime {
-    let peer_tls = tls.replication.clone().map(|client| (client, tls.server.clone()));
+    let (peer_tls, server_tls) = (tls.replication.clone(), Some(tls.server.clone()));
     new(
-        TcpNetwork { calls: tls.signed_calls(), peer_tls },
+        TcpNetwork { calls: tls.signed_calls(), peer_tls, server_tls },
         LinuxSystem { config_file, tls: Some(tls.server.clone()) },
     )
 }
 
 /// The runtime of a tool. Outside of tokio, it can only [block on](Runtime::block_on) calls.
 pub(crate) fn of_tool(calls: ClientOptions) -> Runtime {
-    new(TcpNetwork { calls, peer_tls: None }, LinuxSystem { config_file: None, tls: None })
+    new(
+        TcpNetwork { calls, peer_tls: None, server_tls: None },
+        LinuxSystem { config_file: None, tls: None },
+    )
 }
 
 fn new(network: TcpNetwork, system: LinuxSystem) -> Runtime {
@@ -131,7 +136,9 @@ impl Executor for TokioExecutor {
 struct TcpNetwork {
     calls: ClientOptions,
     /// Set if replication and the members of a group use TLS.
-    peer_tls: Option<(Arc<ClientTls>, Arc<ServerTls>)>,
+    peer_tls: Option<Arc<ClientTls>>,
+    /// `None` in a tool.
+    server_tls: Option<Arc<ServerTls>>,
 }
 
 impl Network for TcpNetwork {
@@ -139,7 +146,7 @@ impl Network for TcpNetwork {
         Box::pin(async move {
             let socket = dial(addr, limit).await?;
             let to = socket.peer_addr().map_err(DialError::Connect)?;
-            let Some((tls, _)) = &self.peer_tls else { return Ok((Box::new(socket) as _, to)) };
+            let Some(tls) = &self.peer_tls else { return Ok((Box::new(socket) as _, to)) };
             let connected = tokio::time::timeout(limit, tls.connect(socket, addr)).await;
             let stream = connected.map_err(|_| DialError::Timeout)?.map_err(DialError::Connect)?;
             Ok((Box::new(stream) as _, to))
@@ -148,8 +155,12 @@ impl Network for TcpNetwork {
 
     fn listen(&self, host: &str, port: u16) -> anyhow::Result<Box<dyn Listener>> {
         let socket = skua_remoting::Listener::bind(host, port, &BindOptions::default())?;
-        let tls = self.peer_tls.as_ref().map(|(_, server)| server.clone());
-        Ok(Box::new(PeerListener { socket: socket.into_socket(), tls }))
+        // Peers switch TLS on one by one, and RocketMQ's slaves cannot use it at all.
+        let uses_tls = self.peer_tls.is_some();
+        let tls = self.server_tls.clone().filter(|tls| uses_tls || tls.has_own_certificate());
+        let is_enforcing =
+            uses_tls && tls.as_ref().is_some_and(|it| it.mode() == TlsMode::Enforcing);
+        Ok(Box::new(PeerListener { socket: socket.into_socket(), tls, is_enforcing }))
     }
 
     fn lookup<'a>(&'a self, addr: &'a str) -> ScopedFuture<'a, io::Result<Vec<SocketAddr>>> {
@@ -192,20 +203,34 @@ impl Network for TcpNetwork {
 struct PeerListener {
     socket: TcpListener,
     tls: Option<Arc<ServerTls>>,
+    is_enforcing: bool,
+}
+
+/// A client of TLS speaks at once, but a slave of RocketMQ may wait for seconds.
+async fn begins_with_tls(socket: &TcpStream) -> bool {
+    let mut first = [0];
+    let peeked = tokio::time::timeout(Duration::from_secs(2), socket.peek(&mut first)).await;
+    peeked.is_ok() && first == [TLS_HANDSHAKE_BYTE]
 }
 
 impl Listener for PeerListener {
     fn accept(&self) -> ScopedFuture<'_, io::Result<AcceptedConnection>> {
         Box::pin(async {
             let (socket, remote) = descriptors::accept(&self.socket).await?;
-            let (local, tls) = (socket.local_addr()?, self.tls.clone());
+            let (local, tls, is_enforcing) =
+                (socket.local_addr()?, self.tls.clone(), self.is_enforcing);
             let stream = Box::pin(async move {
                 socket.set_nodelay(true)?;
                 skua_remoting::keep_alive(&socket)?;
-                Ok(match tls {
-                    Some(tls) => Box::new(tls.accept(socket).await?) as _,
-                    None => Box::new(socket) as _,
-                })
+                let Some(tls) = tls else { return Ok((Box::new(socket) as _, None)) };
+                let mut stream = if is_enforcing || begins_with_tls(&socket).await {
+                    tls.accept(socket).await?
+                } else {
+                    MaybeTlsStream::plain(socket)
+                };
+                tls.admit(&mut stream, remote.ip())?;
+                let certified = stream.certified_user();
+                Ok((Box::new(stream) as _, certified))
             });
             Ok(AcceptedConnection { remote, local, stream })
         })
@@ -278,6 +303,14 @@ impl OperatingSystem for LinuxSystem {
 
     fn random(&self) -> io::Result<[u8; 32]> {
         nonce().map_err(io::Error::other)
+    }
+
+    fn report_tls(&self, report: &mut AccessReport) {
+        self.tls.iter().for_each(|tls| tls.add_to(report));
+    }
+
+    fn cluster_keys(&self, path: &str) -> anyhow::Result<ClusterKeys> {
+        read_cluster_keys(path)
     }
 
     fn certificate_end(&self) -> Option<Millis> {

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use ring::rand::{SecureRandom, SystemRandom};
-use skua_acl::Credentials;
-use skua_config::{Properties, Settings, TlsConfig};
+use skua_acl::{ClusterKeys, Credentials};
+use skua_config::{Properties, ServerRole, Settings, TlsConfig};
 use skua_node::PeerAuth;
 use skua_remoting::tls::{
     ClientAuth, ClientTls, ClientTlsOptions, KeyFiles, ServerTls, ServerTlsOptions, TlsError,
@@ -20,7 +20,7 @@ use skua_remoting::{ClientOptions, RpcHook};
 use crate::{clock, context};
 
 /// How often certificates are checked for changes.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Signs every request with these credentials, for the server that gets the request.
 pub(crate) fn signing(credentials: Option<Credentials>) -> Option<RpcHook> {
@@ -35,6 +35,11 @@ pub(crate) fn nonce() -> anyhow::Result<[u8; 32]> {
     let filled = SystemRandom::new().fill(&mut bytes);
     filled.map_err(|_| anyhow::anyhow!("the system returns no random bytes"))?;
     Ok(bytes)
+}
+
+pub(crate) fn read_cluster_keys(path: &str) -> anyhow::Result<ClusterKeys> {
+    let read = || anyhow::Ok(ClusterKeys::parse(&std::fs::read_to_string(path)?)?);
+    read().with_context(|| format!("cannot use {path} (clusterKeyFile)"))
 }
 
 /// The options with which mqadmin and the small clients call others. The account is in
@@ -79,11 +84,15 @@ impl TlsContext {
             bail!("haTlsEnable=true, and TLS is disabled");
         }
         let client = wanted.client(by_tls || replicates)?;
+        let brokers = PeerAuth::of(settings)?;
+        if brokers.account.as_ref().is_some_and(Credentials::is_by_certificate) {
+            wanted.check_certified_account(settings.role, by_tls, replicates)?;
+        }
         Ok(Self {
             server,
             replication: client.clone().filter(|_| replicates),
             client: client.filter(|_| by_tls),
-            brokers: PeerAuth::of(settings)?,
+            brokers,
         })
     }
 
@@ -113,7 +122,7 @@ impl TlsContext {
     }
 }
 
-fn tell(side: &str, refreshed: Option<Result<(), TlsError>>) {
+pub(crate) fn tell(side: &str, refreshed: Option<Result<(), TlsError>>) {
     match refreshed {
         None => {}
         Some(Ok(())) => tracing::info!(side, "renewed certificates are active"),
@@ -243,6 +252,32 @@ impl TlsSettings {
         Ok(())
     }
 
+    /// Fails unless servers can prove themselves to each other without a password, in both directions.
+    fn check_certified_account(
+        &self,
+        role: ServerRole,
+        by_tls: bool,
+        replicates: bool,
+    ) -> anyhow::Result<()> {
+        let config = &self.config;
+        for (key, is_set) in [
+            ("tls.enable=true", by_tls),
+            ("tls.client.certPath", path(&config.client_cert_path).is_some()),
+            ("tls.client.authServer=true", config.client_auth_server),
+            (
+                "tls.server.userFromCertificate=true",
+                config.server_user_from_certificate || role == ServerRole::Proxy,
+            ),
+            ("haTlsEnable=true", replicates || role != ServerRole::Broker),
+        ] {
+            ensure!(
+                is_set,
+                "\"certificate\":true in innerClientAuthenticationCredentials needs {key}"
+            );
+        }
+        Ok(())
+    }
+
     fn server(&self) -> anyhow::Result<Arc<ServerTls>> {
         let config = &self.config;
         let mut mode = match config.server_mode.to_ascii_lowercase().as_str() {
@@ -269,6 +304,11 @@ impl TlsSettings {
             ])?;
         }
         self.check_client_auth(mode, client_auth)?;
+        ensure!(
+            !config.server_user_from_certificate || config.server_auth_client,
+            "{} needs tls.server.authClient=true, because everybody can make a certificate with any name",
+            self.named("tls.server.userFromCertificate")
+        );
         if mode != TlsMode::Disabled && !config.test_mode && own.key.is_none() && own.cert.is_none()
         {
             for (key, is_used) in [
@@ -291,6 +331,8 @@ impl TlsSettings {
             client_auth,
             check_clients: config.server_auth_client,
             trust: path(&config.server_trust_cert_path),
+            names_users: config.server_user_from_certificate,
+            is_http1: false,
         })
         .context("TLS cannot be served")
     }
@@ -310,6 +352,7 @@ impl TlsSettings {
             ),
             check_servers: config.client_auth_server,
             trust: path(&config.client_trust_cert_path),
+            server_name: config.client_server_name.clone().filter(|name| !name.is_empty()),
         };
         Ok(Some(ClientTls::new(options).context("cannot use TLS for calls to others")?))
     }
@@ -324,7 +367,7 @@ fn key_files(key: &Option<String>, password: &Option<String>, cert: &Option<Stri
     KeyFiles { key: path(key), password, cert: path(cert) }
 }
 
-fn tool_credentials() -> anyhow::Result<Option<Credentials>> {
+pub(crate) fn tool_credentials() -> anyhow::Result<Option<Credentials>> {
     let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
     if let Some((name, context)) = context::active()
         && let Some(user) = &context.user

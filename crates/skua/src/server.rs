@@ -354,13 +354,13 @@ pub(crate) fn standalone(args: StandaloneArgs) -> anyhow::Result<()> {
         if let Some(listen) = console {
             let at = http::console::start(
                 listen,
-                args.console_names,
+                (args.console_names, <_>::default()),
                 split_addresses(&addr),
                 tool_options()?,
                 &health,
             )
             .await?;
-            tell!("  console        http://{at}/");
+            tell!("  console        {at}");
         }
         tell!("  data           {}", data.display());
         tell!("  first message  echo hello | skua produce Greetings -n {addr}");
@@ -387,13 +387,13 @@ pub(crate) fn console(args: ConsoleArgs) -> anyhow::Result<()> {
         let name_servers = args.namesrv.list();
         let addr = http::console::start(
             args.listen,
-            args.names,
+            (args.names, args.access),
             name_servers,
             tool_options()?,
             &HealthRegistry::default(),
         )
         .await?;
-        tell!("The console is at http://{addr}/ for {}", args.namesrv.as_str());
+        tell!("The console is at {addr} for {}", args.namesrv.as_str());
         until_signal(signals).await;
         Ok(())
     })

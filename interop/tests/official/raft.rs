@@ -83,6 +83,7 @@ impl Group {
                  dLegerPeers={peers}\ndLegerSelfId=n{nth}\nslaveReadEnable=true\n{settings}\n",
                 dir.display()
             );
+            let text = text + &skua_interop::cluster_key_line(&dir, settings);
             fs::write(dir.join("broker.conf"), text).expect("a configuration file");
             if let Some(fill) = moves_in.as_ref().filter(|_| nth == 0) {
                 fill(&dir);

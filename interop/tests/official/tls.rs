@@ -266,7 +266,7 @@ fn servers_of_both_kinds_register_at_each_other_by_tls() {
 }
 
 #[test]
-fn replication_by_tls_follows_and_by_plain_connections_does_not() {
+fn a_permissive_master_serves_slaves_with_and_without_tls() {
     let scene = Scene::new();
     let dir = scene.folder("certs");
     let ours = Authority::new(&dir, "ours");
@@ -288,17 +288,15 @@ fn replication_by_tls_follows_and_by_plain_connections_does_not() {
     let slave_of = ["brokerName=broker-a", "brokerRole=SLAVE", "brokerId=1"];
     let plain: Vec<String> =
         lines.iter().filter(|line| !line.starts_with("haTls")).cloned().collect();
-    let stranger = start("stranger", &slave_of, &plain);
-    wait_until("the stranger's failure", LIMIT, || {
-        stranger.process.output().contains("no replication for now").then_some(())
-    });
+    let without_tls = start("plain", &slave_of, &plain);
     let slaves = || {
         let (_, body) = wire::call(&master.addr, 907, json!({}), &[]).expect("an answer");
         let status: serde_json::Value = serde_json::from_slice(&body).expect("JSON");
         status["inSyncSlaveNums"].as_i64().expect("a number")
     };
-    assert_eq!(slaves(), 0, "nobody follows by a plain connection");
-    drop(stranger);
+    wait_until("the slave without TLS", LIMIT, || (slaves() == 1).then_some(()));
+    drop(without_tls);
+    wait_until("the end of its link", LIMIT, || (slaves() == 0).then_some(()));
     let slave = start("slave", &slave_of, &lines);
     wait_until("the slave at its master", LIMIT, || (slaves() == 1).then_some(()));
     for _ in 0..50 {
@@ -337,6 +335,11 @@ fn a_pair_that_speaks_tls_alone_copies_its_tables_and_comes_together_again() {
     };
     let mut master = start("broker-a", &["brokerRole=SYNC_MASTER", "brokerIP2=127.0.0.1"]);
     wait_said(&master, "registered", 1);
+    let plain = ["brokerName=broker-a", "brokerRole=SLAVE", "brokerId=2", "haTlsEnable=false"];
+    let stranger = start("stranger", &plain);
+    wait_said(&stranger, "no replication for now", 1);
+    assert_eq!(times_said(&master, "a slave follows"), 0, "nobody follows by a plain connection");
+    drop(stranger);
     let mut ha: std::net::SocketAddr = master.addr.parse().expect("ip:port");
     ha.set_port(ha.port() + 1);
     // The first bytes of the slave's connections, to check that they are TLS handshakes.

@@ -81,12 +81,14 @@ external:
   annotations: {}
 
 auth:
-  # Switches access control on. The Secret has the keys adminPassword and brokerPassword.
+  # Switches access control on. The Secret has the keys adminPassword, brokerPassword and clusterKeys.
   secretName: ""
 
 tls:
   # Encrypts the traffic between all servers. The Secret has the keys tls.crt, tls.key and ca.crt.
   secretName: ""
+  # The name in that certificate. Servers and tools accept only certificates with this name.
+  serverName: skua
   # Clients may connect without TLS if this is permissive, but not if it is enforcing.
   mode: enforcing
 

@@ -51,6 +51,7 @@ impl AclTable {
                 return Err(broken(format!("user {name}: type or status is unknown")));
             };
             let user = User { status, ..User::new(name, password, kind) };
+            let user = user.with_secondary(info.secondary_password.as_deref());
             acl_table.users.insert_mut(name.clone(), user);
         }
         for info in &stored.acls {

@@ -257,3 +257,32 @@ fn a_table_reads_back_and_a_broken_one_does_not() {
         assert!(AclTable::from_json(broken.as_bytes()).is_err(), "{broken}");
     }
 }
+
+#[test]
+fn a_user_has_two_passwords_only_during_a_change() {
+    let passwords = |table: &AclTable| {
+        let user = table.user("ann").expect("it exists");
+        Vec::from_iter(user.passwords().map(|(it, _)| it.text.as_str())).join(" ")
+    };
+    let change = |table: &AclTable, password, keep_old_password| {
+        table.update_user("ann", &UserInfo { keep_old_password, ..info(password, None) }, None)
+    };
+    let ann = |password| User::new("ann", password, UserType::Normal);
+    let both =
+        change(&AclTable::default().with_user(ann("old")), "new", Some(true)).expect("valid");
+    assert_eq!(passwords(&AclTable::from_json(&both.to_json()).expect("valid")), "new old");
+    for (password, keeps, expected) in [
+        ("new", Some(true), "new old"),
+        ("", None, "new old"),
+        ("", Some(false), "new"),
+        ("third", None, "third"),
+    ] {
+        assert_eq!(passwords(&change(&both, password, keeps).expect("valid")), expected);
+    }
+    assert!(matches!(change(&both, "third", Some(true)), Err(AclTableError::ThirdPassword(_))));
+
+    // A configuration counts only if it names the present password.
+    assert_eq!(passwords(&both.clone().with_user(ann("old"))), "new old");
+    assert_eq!(passwords(&both.clone().with_user(ann("new"))), "new");
+    assert_eq!(passwords(&both.with_user(ann("third").with_secondary(Some("new")))), "third new");
+}

@@ -9,10 +9,10 @@ use std::net::IpAddr;
 use skua_protocol::{Command, Millis};
 
 use super::{AuthError, Authorizer, Principal};
-use crate::acl_table::{UserStatus, UserType};
+use crate::acl_table::UserType;
 use crate::forwarded::{self, RequiredAuth};
 use crate::plain;
-use crate::sign::{ACCESS_KEY, SIGNATURE_FIELD};
+use crate::sign::{ACCESS_KEY, SIGNATURE_FIELD, SigningKey};
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
@@ -52,6 +52,18 @@ impl Authorizer {
         from: IpAddr,
         now: Millis,
     ) -> Result<(), AuthError> {
+        self.note_time(now);
+        self.tolerate(self.authenticate_caller(name, text, signature, from, now), name, from)
+    }
+
+    fn authenticate_caller(
+        &self,
+        name: Option<&str>,
+        text: &str,
+        signature: &str,
+        from: IpAddr,
+        now: Millis,
+    ) -> Result<(), AuthError> {
         let Some(name) = name else {
             let is_known = || self.plain.load().white.iter().any(|white| white.contain(from));
             if self.rules.plain && !is_known() {
@@ -82,13 +94,9 @@ impl Authorizer {
             return Ok(());
         }
         let acl_table = self.acl_table.load();
-        let user = acl_table.user(name).filter(|user| !user.has_placeholder());
-        let key = user.map_or(&self.nobody, |user| user.key());
-        let is_right = key.verify_text(text, signature);
-        let user = user.filter(|_| is_right).ok_or(AuthError::Signature)?;
-        if user.status == UserStatus::Disable {
-            return Err(AuthError::Disabled(name.to_owned()));
-        }
+        let verify = |key: &SigningKey| key.verify_text(text, signature).then_some(());
+        let (user, ..) = self.verify(&acl_table, (name, from, now), verify)?;
+        self.signer(user)?;
         // The signature covers only the time, not the request or the server.
         if self.rules.bound_only && user.kind == UserType::Super {
             return Err(AuthError::NotBound(name.to_owned()));
@@ -108,8 +116,8 @@ impl Authorizer {
         let demand = forwarded::unwrap(request);
         let signature = request.fields.remove(SIGNATURE_FIELD).unwrap_or_default();
         let name = request.fields.get(ACCESS_KEY);
-        self.check_caller(name, text, &signature, from, now)?;
-        self.admit_caller(name, request, from)?;
+        self.authenticate_caller(name, text, &signature, from, now)?;
+        self.authorize_caller(name, request, from)?;
         // The white lists of this broker make no exception from a proxy's demand.
         let rules = &self.rules;
         if demand.is_some() && rules.authentication && name.is_none() {
@@ -125,13 +133,21 @@ impl Authorizer {
     /// Returns true if this broker makes the checks that a proxy demands.
     pub fn meets(&self, demand: RequiredAuth) -> bool {
         let rules = &self.rules;
-        rules.plain
-            || rules.authentication
-                && (rules.authorization || demand == RequiredAuth::Authentication)
+        let has_rights = rules.authorization || demand == RequiredAuth::Authentication;
+        !rules.report_only && (rules.plain || rules.authentication && has_rights)
     }
 
     /// Checks that an authenticated gRPC client may send `request`.
     pub fn admit_caller(
+        &self,
+        name: Option<&str>,
+        request: &Command,
+        from: IpAddr,
+    ) -> Result<(), AuthError> {
+        self.tolerate(self.authorize_caller(name, request, from), name, from)
+    }
+
+    fn authorize_caller(
         &self,
         name: Option<&str>,
         request: &Command,

@@ -16,8 +16,13 @@ const NOW: Millis = Millis(1_700_000_000_000);
 /// The decision of `authorizer` about a new request from `from`.
 fn check(authorizer: &Authorizer, request: &Command, from: IpAddr) -> Result<(), AuthError> {
     let to = (Ipv4Addr::LOCALHOST, 10911).into();
-    let arrival =
-        RequestOrigin { from: (from, 40_000).into(), to, now: NOW, is_from_replica: false };
+    let arrival = RequestOrigin {
+        certified: None,
+        from: (from, 40_000).into(),
+        to,
+        now: NOW,
+        is_from_replica: false,
+    };
     authorizer.admit(&mut request.clone(), arrival).map(drop)
 }
 

@@ -40,7 +40,9 @@ impl Authorizer {
     /// Returns an error if the sender has lost the right to the answer.
     pub fn check_again(&self, before: &AuthorizedRequest) -> Result<(), AuthError> {
         let (acl_table, plain) = (self.acl_table.load(), self.plain.load());
-        if Arc::ptr_eq(&acl_table, &before.acl_table) && Arc::ptr_eq(&plain, &before.plain) {
+        let is_same =
+            Arc::ptr_eq(&acl_table, &before.acl_table) && Arc::ptr_eq(&plain, &before.plain);
+        if is_same || self.rules.report_only {
             return Ok(());
         }
         let user = before.request.fields.get(ACCESS_KEY);

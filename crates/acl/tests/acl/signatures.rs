@@ -60,8 +60,13 @@ fn signed_for(code: RequestCode, who: &Credentials, to: SocketAddr) -> Command {
 
 /// The decision of the server at [`here`] at the time `now`.
 fn say(authorizer: &Authorizer, request: &Command, now: Millis) -> Result<Signer, AuthError> {
-    let arrival =
-        RequestOrigin { from: addr("192.0.2.9:4000"), to: here(), now, is_from_replica: false };
+    let arrival = RequestOrigin {
+        certified: None,
+        from: addr("192.0.2.9:4000"),
+        to: here(),
+        now,
+        is_from_replica: false,
+    };
     authorizer.admit(&mut request.clone(), arrival).map(|visitor| visitor.signer)
 }
 
@@ -172,8 +177,13 @@ fn only_brokers_say_for_whom_they_send() {
     let authorizer = authorizer(rules());
     let arrive = |request: &Command, to| {
         let mut request = request.clone();
-        let arrival =
-            RequestOrigin { from: addr("192.0.2.9:4000"), to, now: NOW, is_from_replica: false };
+        let arrival = RequestOrigin {
+            certified: None,
+            from: addr("192.0.2.9:4000"),
+            to,
+            now: NOW,
+            is_from_replica: false,
+        };
         authorizer.admit(&mut request, arrival).expect("the client's own rights");
         assert!(forwarded::is_forwarded(&request), "it is not sent on again");
         forwarded::client(&request)
@@ -201,8 +211,13 @@ fn without_an_account_of_brokers_only_a_replica_brings_a_request_for_another_bro
     let for_other = signed_for(RequestCode::GetMinOffset, &admin(), addr("192.0.2.2:10911"));
     let claimed = forwarded::mark(for_other, addr("10.1.2.3:5555"));
     for is_from_replica in [false, true] {
-        let arrival =
-            RequestOrigin { from: addr("192.0.2.9:4000"), to: here(), now: NOW, is_from_replica };
+        let arrival = RequestOrigin {
+            certified: None,
+            from: addr("192.0.2.9:4000"),
+            to: here(),
+            now: NOW,
+            is_from_replica,
+        };
         assert_eq!(authorizer.admit(&mut claimed.clone(), arrival).is_ok(), is_from_replica);
     }
 }
@@ -218,4 +233,77 @@ fn only_brokers_and_administrators_read_the_log_and_only_with_a_bound_signature(
     inner().sign(&mut stolen);
     stolen.code = RequestCode::ReadLog as i32;
     assert_eq!(say(&authorizer, &stolen, NOW), Err(AuthError::NotBound("inner".into())));
+}
+
+/// The decision about a request on a connection whose certificate names `user`.
+fn say_certified(
+    authorizer: &Authorizer,
+    request: &mut Command,
+    user: &str,
+) -> Result<Signer, AuthError> {
+    let (certified, from) = (Some(user), addr("192.0.2.9:4000"));
+    let arrival = RequestOrigin { certified, from, to: here(), now: NOW, is_from_replica: false };
+    authorizer.admit(request, arrival).map(|visitor| visitor.signer)
+}
+
+#[test]
+fn a_certificate_proves_only_its_own_user_and_only_on_its_own_connection() {
+    let (authorizer, code) = (authorizer(rules()), RequestCode::GetMaxOffset);
+    let mut unsigned = request(code);
+    assert_eq!(say_certified(&authorizer, &mut unsigned, "admin"), Ok(Signer::Administrator));
+    assert_eq!(
+        say(&authorizer, &unsigned, NOW),
+        Ok(Signer::Administrator),
+        "a master can check it"
+    );
+    let refusal = say_certified(&authorizer, &mut request(code), "ann");
+    assert!(matches!(refusal, Err(AuthError::Unauthorized(_))), "the rules count");
+    let guess = signed_for(code, &Credentials::new("admin", "guess"), here());
+    for user in ["ann", "admin"] {
+        assert_eq!(say_certified(&authorizer, &mut guess.clone(), user), Err(AuthError::Signature));
+    }
+
+    let by_certificate = Credentials::from_json(r#"{"accessKey":"inner","certificate":true}"#);
+    let own = signed_for(code, &by_certificate.expect("valid"), here());
+    assert_eq!(say_certified(&authorizer, &mut own.clone(), "inner"), Ok(Signer::Brokers));
+    assert_eq!(say_certified(&authorizer, &mut own.clone(), "ann"), Err(AuthError::Signature));
+    assert_eq!(say(&authorizer, &own, NOW), Err(AuthError::Signature));
+    // Servers pass the requests of clients on, with and without a mark.
+    let client = addr("192.0.2.7:1");
+    for mut passed in
+        [request(code), forwarded::mark(request(code), client), forwarded::mark(own, client)]
+    {
+        assert!(say_certified(&authorizer, &mut passed, "inner").is_err(), "{passed:?}");
+    }
+}
+
+#[test]
+fn only_a_super_user_signs_for_another_and_then_has_only_that_users_rights() {
+    let (authorizer, code) = (authorizer(rules()), RequestCode::GetMaxOffset);
+    let say_as = |by: Credentials, user| {
+        say(&authorizer, &signed_for(code, &by.impersonating(user), here()), NOW)
+    };
+    assert!(matches!(say_as(admin(), "ann"), Err(AuthError::Unauthorized(_))));
+    assert_eq!(say_as(admin(), "nobody"), Err(AuthError::UnknownUser("nobody".into())));
+    for by in [inner(), Credentials::new("ann", "ann-pw")] {
+        assert!(matches!(say_as(by, "admin"), Err(AuthError::Impersonation(_))));
+    }
+    let mut unbound = request(code);
+    admin().impersonating("admin").sign(&mut unbound);
+    assert!(matches!(say(&authorizer, &unbound, NOW), Err(AuthError::Impersonation(_))));
+}
+
+#[test]
+fn a_server_that_only_reports_believes_no_name_and_protects_its_users() {
+    let authorizer = authorizer(AuthorizerOptions { report_only: true, ..rules() });
+    let guess = Credentials::new("admin", "guess");
+    let mut wrong = signed_for(RequestCode::GetMaxOffset, &guess, here());
+    assert_eq!(say_certified(&authorizer, &mut wrong, "none"), Ok(Signer::Other));
+    assert_eq!(wrong.fields.get(ACCESS_KEY), None);
+    let create = signed_for(RequestCode::AuthCreateUser, &guess, here());
+    assert_eq!(say(&authorizer, &create, NOW), Err(AuthError::Signature));
+    let mut report = skua_protocol::tolerated::AccessReport::default();
+    authorizer.add_to(&mut report, NOW);
+    let uses = Vec::from_iter(report.uses.iter().map(|it| (&*it.user, &*it.detail)));
+    assert_eq!(uses, [("admin", "check signature failed.")]);
 }

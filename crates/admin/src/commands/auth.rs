@@ -353,6 +353,7 @@ fn user(context: &CommandContext<'_>) -> Result<UserInfo, AdminError> {
         password: text("p"),
         user_type: text("t"),
         user_status: text("s"),
+        ..UserInfo::default()
     })
 }
 
@@ -385,7 +386,7 @@ impl fmt::Display for UserList {
             Columns("{#UserName:<16}  {#Password:<22}  {#UserType:<22}  {#UserStatus:<22}");
         TABLE_COLUMNS.head(f)?;
         for user in &self.users {
-            let UserInfo { username, password, user_type, user_status } = user;
+            let UserInfo { username, password, user_type, user_status, .. } = user;
             let cells = [username, password, user_type, user_status].map(text::or_null);
             TABLE_COLUMNS.row(f, &[&cells[0], &cells[1], &cells[2], &cells[3]])?;
         }

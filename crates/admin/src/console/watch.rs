@@ -92,7 +92,9 @@ impl ClusterMonitors {
     pub fn started(name_servers: Vec<String>, options: &ClientOptions) -> Result<Self, AdminError> {
         let watches = Self::new(name_servers);
         let own = watches.start(options, true)?;
-        Ok(Self { own: Some((own, options.hook.is_some())), ..watches })
+        let has_account =
+            options.hook.is_some() || options.tls.as_ref().is_some_and(|tls| tls.has_certificate());
+        Ok(Self { own: Some((own, has_account)), ..watches })
     }
 
     pub(super) fn cluster(&self, options: &ClientOptions) -> ClusterClient {

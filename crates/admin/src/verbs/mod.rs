@@ -1,5 +1,5 @@
 //! The commands for daily work: `skua topic`, `group`, `message`, `user`, `export`, `apply`,
-//! `produce`, `consume`, `cluster`, `top` and `changes`.
+//! `produce`, `consume`, `cluster`, `top`, `changes` and `security`.
 //!
 //! All of them print tables for people and JSON for scripts. Only the answer goes to standard
 //! output; questions, notes and errors go to the error output.
@@ -15,6 +15,7 @@ mod lookup;
 mod message;
 mod produce;
 pub mod scale;
+mod security;
 mod top;
 mod topic;
 mod user;
@@ -62,8 +63,10 @@ pub enum AdminCommand {
     Consume(LeafCommand<consume::ConsumeArgs>),
     /// Watch brokers, rates and lag in the terminal
     Top(LeafCommand<top::TopArgs>),
-    /// Show who changed what: the audit log of all brokers
+    /// Show who changed what: the audit log of all brokers and name servers
     Changes(LeafCommand<changes::AuditLogArgs>),
+    /// Show the state of TLS, access control and keys, and who still uses an old secret
+    Security(LeafCommand<security::SecurityArgs>),
 }
 
 #[derive(Debug, Args)]
@@ -114,6 +117,7 @@ pub fn run(verb: &AdminCommand) -> ExitCode {
         AdminCommand::Consume(it) => it.run("consume", consume::run),
         AdminCommand::Top(it) => it.run("top", top::run),
         AdminCommand::Changes(it) => it.run("changes", changes::run),
+        AdminCommand::Security(it) => it.run("security", security::run),
     }
 }
 

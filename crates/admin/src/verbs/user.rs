@@ -40,12 +40,18 @@ enum UserCommand {
         settings: UserSettingsArgs,
     },
     /// Change the given settings of a user, and keep all others
-    #[command(mut_group("Settings", |group| group.required(true)))]
+    #[command(mut_group("Settings", |group| group.arg("drop_old_password").required(true)))]
     Alter {
         /// The name of the user
         user: String,
         #[command(flatten)]
         settings: UserSettingsArgs,
+        /// Accept the old password too, until --drop-old-password
+        #[arg(long, requires = "password_stdin")]
+        keep_old_password: bool,
+        /// Accept only the new password from now on; `skua security` shows who uses the old one
+        #[arg(long, conflicts_with = "keep_old_password")]
+        drop_old_password: bool,
         #[command(flatten)]
         consent: ConfirmArgs,
     },
@@ -257,11 +263,18 @@ impl ClusterUsers<'_> {
         &self,
         name: &str,
         settings: &UserSettingsArgs,
+        keep_old_password: Option<bool>,
         consent: &ConfirmArgs,
     ) -> Result<(), AdminError> {
         self.get(name)?;
         let effects = [
-            settings.password_stdin.then_some("will be refused with the old password"),
+            keep_old_password.or(settings.password_stdin.then_some(false)).map(|keeps| {
+                if keeps {
+                    "will be accepted with both passwords"
+                } else {
+                    "will be refused with the old password"
+                }
+            }),
             settings.is_super.map(|is| {
                 if is { "will have all rights" } else { "will have only the rights of the rules" }
             }),
@@ -271,7 +284,8 @@ impl ClusterUsers<'_> {
             String::from_iter(effects.iter().flatten().map(|it| format!("User {name} {it}.\n")));
         // The standard input has the password, so it cannot answer a question.
         let asks = settings.is_super.is_some() || settings.enabled == Some(false);
-        let changes = vec![AclChange::AlterUser(settings.of(name)?)];
+        let changes =
+            vec![AclChange::AlterUser(UserInfo { keep_old_password, ..settings.of(name)? })];
         let goes = consent.ask(
             self.tool,
             &effect,
@@ -360,8 +374,9 @@ pub(super) async fn run(tool: &CliContext, args: &UserArgs) -> Result<(), AdminE
         UserCommand::List => users.list(),
         UserCommand::Describe { user } => users.describe(user)?,
         UserCommand::Create { name, settings } => users.create(name, settings).await?,
-        UserCommand::Alter { user, settings, consent } => {
-            users.alter(user, settings, consent).await?
+        UserCommand::Alter { user, settings, keep_old_password, drop_old_password, consent } => {
+            let keeps = (*keep_old_password || *drop_old_password).then_some(*keep_old_password);
+            users.alter(user, settings, keeps, consent).await?
         }
         UserCommand::Delete { user, consent } => users.delete(user, consent).await?,
         UserCommand::Allow(rules) => users.put(rules, "Allow").await?,

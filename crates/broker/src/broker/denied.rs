@@ -41,9 +41,11 @@ pub fn deny(
     if is_send(request) {
         authorizer.denials.sends.fetch_add(1, Ordering::Relaxed);
     }
+    let user = request.fields.get(ACCESS_KEY);
+    let what = RequestCode::from_i32(request.code).map_or("UNKNOWN", RequestCode::name);
+    authorizer.denials.audit(from, user, what, &refusal.to_string(), now);
     if let Some(unlogged) = authorizer.denials.count(refusal.check(), now) {
-        let who = request.fields.get(ACCESS_KEY).unwrap_or("nobody");
-        let what = RequestCode::from_i32(request.code).map_or("UNKNOWN", RequestCode::name);
+        let who = user.unwrap_or("nobody");
         skua_coverage::warn!(
             %who, what, code = request.code, %from, why = %refusal, unlogged_before = unlogged,
             "request denied"

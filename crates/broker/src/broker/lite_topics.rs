@@ -94,10 +94,13 @@ impl BrokerView for LiteTopics<'_> {
 
 impl LiteTopics<'_> {
     fn lite_rules(&self) -> LiteOptions {
-        let settings = &self.settings.load().broker;
+        let (settings, budget) = (&self.settings.load().broker, self.tables.quota.budget);
         LiteOptions {
             by_events: settings.enable_lite_event_mode,
-            subscriptions_max: usize::try_from(settings.max_lite_subscription_count).unwrap_or(0),
+            subscriptions_max: usize::try_from(settings.max_lite_subscription_count)
+                .unwrap_or(0)
+                .min(budget.lite_subscriptions()),
+            clients_max: budget.lite_clients(),
             scan_every_ms: settings.lite_event_check_interval,
             again_after_ms: settings.lite_event_full_dispatch_delay_time,
             wildcard_again_after_ms: settings

@@ -743,6 +743,17 @@ impl MetadataLog<'_> {
         self.store.appended().0 == 0 && self.tables.are_blank() && self.replica_set.keeps_log_blank
     }
 
+    /// Takes new keys for the users. A leader writes all users with them.
+    pub(super) fn set_user_cipher(&self, cipher: UserCipher) {
+        let mut log = lock(&self.tables.log);
+        self.tables.users.set_cipher(cipher);
+        if log.leads(self.epoch()) && !self.is_blank() && self.tables.users.lead() {
+            self.begin_whole_snapshot(&mut log);
+        }
+        drop(log);
+        self.scheduler.wake_to_log_tables(self.clock.now());
+    }
+
     /// Opens the log again, because this broker stays leader after a failed handover.
     pub(crate) fn resume_leading_tables(&self) {
         if let Some(epoch) = self.replication.transition(LogTransition::Reopen) {

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use skua_acl::ClusterKeys;
 use skua_config::Settings;
 use skua_store::{DiskError, Store};
 use skua_tiered::TieredStore;
@@ -34,6 +35,7 @@ pub struct BrokerOptions {
     /// The files in `config/` count, and not the tables in the log, because another server or an
     /// operator has changed them.
     pub takes_files: bool,
+    pub cluster_keys: ClusterKeys,
     pub replication: Arc<dyn Replication>,
     /// The address for slaves: `brokerIP2:haListenPort`.
     pub ha_address: String,

@@ -228,6 +228,7 @@ impl Broker {
         if self.audit_log.has_unsaved() {
             self.audit_log.save();
         }
+        self.audit_log.save_refusals(&self.authorizer.denials, now);
         next
     }
 
@@ -245,6 +246,7 @@ impl Broker {
             self.log_last_progress(now);
         }
         self.audit_log.save();
+        self.audit_log.save_refusals(&self.authorizer.denials, now);
         self.expired_unread.save();
         let has_members = |group: &str| self.consumers.get(group).is_some();
         let saved = [

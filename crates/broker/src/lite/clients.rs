@@ -27,14 +27,14 @@ const WILDCARD_INITIAL_DELAY_MS: i64 = 5_000;
 /// In the subscription of a wildcard client, `parent@group` stands for all lite topics of the
 /// parent.
 const WILDCARD_SEPARATOR: char = '@';
-/// Clients with a subscription, which may be empty.
-const CLIENTS_MAX: usize = 131_072;
 
 pub(crate) struct LiteOptions {
     /// Pops read only the lite topics with events. If false, they read all lite topics of the
     /// client.
     pub by_events: bool,
     pub subscriptions_max: usize,
+    /// Clients with a subscription, which may be empty.
+    pub clients_max: usize,
     pub scan_every_ms: i64,
     pub again_after_ms: i64,
     pub wildcard_again_after_ms: i64,
@@ -212,8 +212,8 @@ impl LiteClients {
         rules: &LiteOptions,
     ) -> Result<(), SubscribeError> {
         let known = self.subscriptions.get(&member(of.client, of.group));
-        if known.is_none() && !self.clients.has_room(CLIENTS_MAX as u64, of.holder, 1) {
-            return Err(SubscribeError::TooMany(CLIENTS_MAX));
+        if known.is_none() && !self.clients.has_room(rules.clients_max as u64, of.holder, 1) {
+            return Err(SubscribeError::TooMany(rules.clients_max));
         }
         let holder = known.map_or(of.holder, |known| known.slots.holder());
         if self.slots.has_room(rules.subscriptions_max as u64, holder, more as u64) {

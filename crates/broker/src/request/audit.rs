@@ -8,6 +8,7 @@ mod target;
 
 use std::sync::Arc;
 
+use skua_acl::signer_name;
 use skua_protocol::body::AuditEntry;
 use skua_protocol::permission::RequiredPermission;
 use skua_protocol::request::GetChanges;
@@ -27,13 +28,15 @@ pub(crate) use target::AuditTargetKind;
 type Handler = fn(&RequestContext<'_>, Command) -> HandlerOutcome;
 
 pub(crate) fn newest(call: &RequestContext<'_>, request: Command) -> HandlerResult {
-    let GetChanges { count } = request.header()?;
+    let GetChanges { count, refused } = request.header()?;
     let count = usize::try_from(count).map_err(|_| RequestError::Parameter {
         name: "count",
         value: count.to_string(),
         accepted: "a number from 0",
     })?;
-    let changes = call.broker.audit_log.newest(count);
+    let RequestContext { broker, now, .. } = *call;
+    broker.audit_log.save_refusals(&broker.authorizer.denials, now);
+    let changes = broker.audit_log.newest(count, refused == Some(true));
     let changes = changes.map_err(|error| RequestError::Other(error.to_string()))?;
     Ok(Command::success().with_body(json::to_vec(&changes)))
 }
@@ -48,7 +51,11 @@ pub(crate) fn record(
     let broker = call.broker;
     let entry = AuditEntry {
         time: call.now.0,
-        user: broker.authorizer.user_of(&request).unwrap_or_default().to_owned(),
+        user: broker
+            .authorizer
+            .user_of(&request)
+            .map(|it| signer_name(it, &request))
+            .unwrap_or_default(),
         address: sender(&**call.peer, &request).to_string(),
         ..AuditEntry::default()
     };

@@ -11,6 +11,7 @@ use skua_protocol::request::{
     AuthCreateAcl, AuthCreateUser, AuthDeleteAcl, AuthDeleteUser, AuthGetAcl, AuthGetUser,
     AuthListAcl, AuthListUser, AuthUpdateUser,
 };
+use skua_protocol::tolerated::AccessReport;
 use skua_protocol::{Command, json};
 
 use super::context::{HandlerResult, RequestContext};
@@ -166,6 +167,15 @@ pub(crate) fn list_acls(call: &RequestContext<'_>, request: Command) -> HandlerR
     let is_enabled = call.broker.settings().auth.authorization_enabled;
     answer.fields.push(AUTHORIZATION_ENABLED_FIELD, is_enabled.to_string());
     Ok(answer)
+}
+
+pub(crate) fn report(call: &RequestContext<'_>, _: Command) -> HandlerResult {
+    let RequestContext { broker, now, .. } = *call;
+    let (cluster_keys, users_in_log) = (broker.tables.users.cluster_keys(), broker.users_in_log());
+    let mut report = AccessReport { cluster_keys, users_in_log, ..AccessReport::default() };
+    broker.authorizer.add_to(&mut report, now);
+    broker.runtime.report_tls(&mut report);
+    Ok(Command::success().with_body(json::to_vec(&report)))
 }
 
 /// Java: an empty list is a success without a body.

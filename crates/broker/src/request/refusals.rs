@@ -16,6 +16,10 @@ use smol_str::SmolStr;
 
 use super::context::{HandlerResult, RequestContext};
 use crate::broker::Broker;
+use crate::runtime::ScheduledTaskKind;
+
+/// Refusals share a write of the audit log for this time.
+const AUDIT_DELAY_MS: i64 = 1000;
 
 /// A longer name is left out, so that a request that waits keeps little memory.
 const NAME_LEN_MAX: usize = 512;
@@ -157,7 +161,11 @@ impl RequestNames {
 
 impl Broker {
     pub fn record_refusal(&self, request: RefusedRequest<'_>) {
-        self.refusals.record(request, self.clock.monotonic(self.clock.catch_up()));
+        let now = self.clock.catch_up();
+        self.refusals.record(request, self.clock.monotonic(now));
+        if self.authorizer.denials.has_audited() {
+            self.clock.wake_at(ScheduledTaskKind::Upkeep, now.plus(AUDIT_DELAY_MS));
+        }
     }
 
     /// For the ports of this broker.

@@ -333,6 +333,7 @@ fn timers_and_transactions() {
 fn users_and_rules() {
     const AUTH_CONF: &str = r#"authenticationEnabled=true
         initAuthenticationUser={"username":"admin","password":"one"}
+        clusterKeyFile=1
         innerClientAuthenticationCredentials={"accessKey":"brokers","secretKey":"two"}"#;
     let create: Operation =
         |it, nth| it.ask(nth, Code::AuthCreateUser, "username=U#", r#"{"password":"secret"}"#);

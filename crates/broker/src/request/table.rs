@@ -204,6 +204,7 @@ table! {
     NotifyMinBrokerIdChange => maintenance::min_broker_id, Inline, Anyone, Nothing, Counted;
 
     GetChanges => audit::newest, Blocking, Anyone, Nothing, Counted;
+    GetAccessReport => auth::report, Blocking, Anyone, Nothing, Counted;
     GetRefusals => refusals::list, Blocking, Anyone, Nothing, Counted;
     GetBrokerRuntimeInfo => runtime::info, Blocking, Anyone, Nothing, Counted;
 

@@ -45,7 +45,7 @@ fn mappings_may_grow_and_not_change() {
             .check("S", &mapping, force)
             .map(|()| table.set(mapping, &TableWriter::BROKER, Millis(1)))
     };
-    put(mapping(5, vec![item(0, "b1", 0, -1)]), false).expect("new");
+    put(mapping(5, vec![item(0, "b1", 0, -1)]), false).expect("new").expect("there is room");
     let refused = |mapping| put(mapping, false).expect_err("refused").to_string();
     let text = refused(mapping(4, vec![item(0, "b1", 0, -1)]));
     assert_eq!(text, "Can't accept data with small epoch 4 < 5");
@@ -57,9 +57,11 @@ fn mappings_may_grow_and_not_change() {
     assert_eq!(text, "The max logic offset does not increase monotonically");
     let text = refused(Mapping { bname: "b9".into(), ..mapping(6, vec![]) });
     assert_eq!(text, "The mapping is of broker b9, this is b1");
-    put(mapping(6, vec![item(0, "b1", 0, 10), item(1, "b2", 20, -1)]), false).expect("grown");
+    put(mapping(6, vec![item(0, "b1", 0, 10), item(1, "b2", 20, -1)]), false)
+        .expect("grown")
+        .expect("there is room");
     assert!(table.get("S").expect("there").led_here(0).is_none());
-    put(mapping(1, vec![item(7, "b1", 0, -1)]), true).expect("forced");
+    put(mapping(1, vec![item(7, "b1", 0, -1)]), true).expect("forced").expect("there is room");
     assert_eq!(table.get("S").expect("there").info().curr_id_map, [(0, 0)].into());
 }
 
@@ -75,7 +77,9 @@ fn the_file_is_javas() {
     let table = open(&files);
     assert_eq!(table.version().timestamp, 7);
     assert_eq!(table.get("S").expect("there").hosted_queues[&0][0].generation, 3);
-    table.set(mapping(10, vec![item(0, "b1", 0, -1)]), &TableWriter::BROKER, Millis(8));
+    table
+        .set(mapping(10, vec![item(0, "b1", 0, -1)]), &TableWriter::BROKER, Millis(8))
+        .expect("there is room");
     table.export().expect("memory");
     let again = open(&files);
     assert_eq!(again.all(), table.all());

@@ -250,7 +250,7 @@ impl Charges {
 
 /// The sizes and the owners of all entries.
 pub(crate) struct TableQuota {
-    budget: MemoryBudget,
+    pub budget: MemoryBudget,
     /// No other lock is taken while this one is held.
     charges: Mutex<Charges>,
 }

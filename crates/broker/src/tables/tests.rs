@@ -2,6 +2,7 @@ mod deleted_topics;
 mod elections;
 mod failed_deletions;
 mod quota;
+mod user_keys;
 
 use std::task::Poll;
 
@@ -164,7 +165,12 @@ fn changes_that_no_answer_waits_for_share_a_record_and_reach_the_followers() {
 
     leader.broker.tables.offsets.remove_topic("Gone");
     leader.broker.tables.groups.remove("dropped", leader.now);
-    leader.broker.tables.groups.set_readable("kept", "T", false, &TableWriter::BROKER, leader.now);
+    leader
+        .broker
+        .tables
+        .groups
+        .set_readable("kept", "T", false, &TableWriter::BROKER, leader.now)
+        .expect("there is room");
     leader.broker.scheduler().wake_to_save_offsets(leader.now);
     leader.run_after(LINGER_MS);
     agree(&leader.store);

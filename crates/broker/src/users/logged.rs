@@ -1,23 +1,30 @@
 //! Users and rules in the log. Each entry is encrypted, because it has a password.
 //!
-//! The key follows from the configuration, so it can change. A leader encrypts the users with a new
-//! key only if its own table has the version of the log. Otherwise it passes the entries on unread.
+//! A leader writes all users again if the log has them with other keys than its own. If it cannot read
+//! them, it does so only if its own table has the version of the log. Otherwise it passes them on unread.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use skua_acl::AclTable;
 use skua_protocol::body::DataVersion;
 use skua_protocol::sync::lock;
+use skua_protocol::tolerated::UsersInLog;
 
+use super::cipher::{self, LEGACY_KEY, UserCipher};
 use super::{UserChangeError, UserTable};
-use crate::table_change::{CONFIGS_PER_RECORD_MAX, DirtyKeys, MetadataRecord, ReplicatedTable};
+use crate::table_change::{
+    CONFIGS_PER_RECORD_MAX, DirtyKeys, MetadataRecord, ReplicatedTable, TableChanges,
+};
 
 #[derive(Default)]
 pub(super) struct UserChangeState {
     pub journal: DirtyKeys,
+    pub cipher: UserCipher,
+    /// The numbers of the keys that each entry of the log has.
+    logged_keys: BTreeMap<String, Vec<u32>>,
+    /// The newest entry of the log. It shows whether a key of this broker is the master's.
+    newest: String,
     /// Users that the configuration has added at this start, and that the log does not know.
     pub configured: BTreeSet<String>,
     /// The entries of the log that have another key.
@@ -32,29 +39,101 @@ pub(super) struct UserChangeState {
     has_warned: bool,
 }
 
+impl UserChangeState {
+    /// The keys for new entries. Empty if the users stay out of the log.
+    pub(super) fn keys(&self) -> Vec<u32> {
+        let own = self.cipher.cluster_keys();
+        let is_legacy = || self.logged_keys.values().next().is_some_and(|it| *it == [LEGACY_KEY]);
+        if own.is_empty() && self.cipher.has(LEGACY_KEY) && is_legacy() {
+            vec![LEGACY_KEY]
+        } else {
+            own
+        }
+    }
+
+    fn note_keys(&mut self, changes: &TableChanges<String>) {
+        if changes.is_whole {
+            self.logged_keys.clear();
+        }
+        for (name, entry) in &changes.entries {
+            match entry.as_deref().map(|it| cipher::parts(it).map(|(key, _)| key).collect()) {
+                Some(keys) => self.logged_keys.insert(name.clone(), keys),
+                None => self.logged_keys.remove(name),
+            };
+        }
+        if let Some(entry) = changes.entries.values().flatten().next() {
+            self.newest.clone_from(entry);
+        }
+    }
+}
+
 impl UserTable {
     /// Whether the users of this broker follow those of its master.
     pub(crate) fn are_shared(&self) -> bool {
         let state = lock(&self.logged);
-        self.seal.is_some() && !state.is_apart && state.unreadable.is_empty()
+        !state.keys().is_empty() && !state.is_apart && state.unreadable.is_empty()
+    }
+
+    /// The numbers of the keys of the cluster that this broker has.
+    pub(crate) fn cluster_keys(&self) -> Vec<u32> {
+        lock(&self.logged).cipher.cluster_keys()
+    }
+
+    pub(crate) fn in_log(&self) -> UsersInLog {
+        let state = lock(&self.logged);
+        if let Some(entry) = state.unreadable.values().next() {
+            return UsersInLog::Unreadable(cipher::parts(entry).map(|(key, _)| key).collect());
+        }
+        let mut all = state.logged_keys.values();
+        let Some(mut common) = all.next().cloned() else { return UsersInLog::Missing };
+        let mut is_legacy = common == [LEGACY_KEY];
+        for keys in all {
+            is_legacy |= *keys == [LEGACY_KEY];
+            common.retain(|key| keys.contains(key));
+        }
+        common.retain(|key| !state.cipher.differs(*key, &state.newest));
+        if is_legacy { UsersInLog::ByPasswords } else { UsersInLog::ByKeys(common) }
+    }
+
+    /// Takes new keys, and reads the entries that the old keys could not open. A leader must call
+    /// [`lead`](Self::lead) afterwards. The caller holds the lock of the log.
+    pub(crate) fn set_cipher(&self, cipher: UserCipher) {
+        let mut state = lock(&self.logged);
+        (state.cipher, state.has_warned) = (cipher, false);
+        let entries = state.unreadable.iter().map(|(name, it)| (name.clone(), Some(it.clone())));
+        let users =
+            TableChanges { version: state.version, entries: entries.collect(), is_whole: false };
+        drop(state);
+        if !users.entries.is_empty() {
+            self.apply_logged(&mut MetadataRecord { users: Some(users), ..<_>::default() });
+        }
     }
 
     /// This broker leads. Returns true if the log needs a new snapshot with its users.
     pub(crate) fn lead(&self) -> bool {
+        // The log may have the passwords of an earlier leader's configuration.
+        if let Err(error) =
+            self.take_configured(|it| self.acl_table.load().user(&it.name).is_some())
+        {
+            skua_coverage::error!(%error, "the passwords in the configuration are not in use");
+        }
         let mut state = lock(&self.logged);
-        if self.seal.is_none() {
+        let keys = state.keys();
+        if keys.is_empty() {
             return false;
         }
-        let has_new_key = !state.unreadable.is_empty();
-        if has_new_key && self.acl_table.load().version < state.version.counter {
+        if !state.unreadable.is_empty() && self.acl_table.load().version < state.version.counter {
             skua_coverage::error!("{}", UserChangeError::OtherKey);
             return false;
         }
-        state.unreadable.clear();
-        for name in std::mem::take(&mut state.configured) {
+        let has_new_keys =
+            !state.unreadable.is_empty() || state.logged_keys.values().any(|it| *it != keys);
+        // A user that is only in the log was deleted while the keys differed.
+        let unread = std::mem::take(&mut state.unreadable).into_keys();
+        for name in std::mem::take(&mut state.configured).into_iter().chain(unread) {
             state.journal.note(&name);
         }
-        std::mem::take(&mut state.is_apart) || has_new_key
+        std::mem::take(&mut state.is_apart) || has_new_keys
     }
 
     fn names(&self) -> Vec<String> {
@@ -72,21 +151,26 @@ impl ReplicatedTable for UserTable {
     }
 
     fn entry_names(&self) -> Vec<String> {
-        let own = self.names().into_iter().filter(|_| self.seal.is_some());
-        own.chain(lock(&self.logged).unreadable.keys().cloned()).collect()
+        let state = lock(&self.logged);
+        let own = if state.keys().is_empty() { Vec::new() } else { self.names() };
+        own.into_iter().chain(state.unreadable.keys().cloned()).collect()
     }
 
     fn take_changes(&self, change: &mut MetadataRecord) {
-        let UserChangeState { journal, unreadable, version, .. } = &mut *lock(&self.logged);
+        let state = &mut *lock(&self.logged);
+        if state.journal.is_empty() {
+            return;
+        }
+        let keys = state.keys();
+        let UserChangeState { journal, cipher, unreadable, version, .. } = state;
         let acl_table = self.acl_table.load();
         if unreadable.is_empty() {
             (version.counter, version.timestamp) = (acl_table.version, acl_table.origin);
         }
         change.users = journal.take(*version, CONFIGS_PER_RECORD_MAX, |name| {
-            let sealed =
-                || Some(STANDARD.encode(self.seal.as_ref()?.close(&acl_table.only(name)?)?));
-            unreadable.get(name).cloned().or_else(sealed)
+            unreadable.get(name).cloned().or_else(|| cipher.encrypt(&keys, &acl_table.only(name)?))
         });
+        change.users.iter().for_each(|changes| state.note_keys(changes));
     }
 
     fn put_back(&self, change: &mut MetadataRecord) {
@@ -98,6 +182,7 @@ impl ReplicatedTable for UserTable {
         let mut len = lock(&self.changing);
         let mut state = lock(&self.logged);
         state.journal.replaced_by(&logged);
+        state.note_keys(&logged);
         state.version = logged.version;
         if logged.is_whole {
             state.unreadable.clear();
@@ -110,8 +195,7 @@ impl ReplicatedTable for UserTable {
         for (name, sealed) in gone.into_iter().map(|name| (name, None)).chain(logged.entries) {
             state.configured.remove(&name);
             state.unreadable.remove(&name);
-            let open = |sealed| self.seal.as_ref()?.open(&STANDARD.decode(sealed).ok()?);
-            match sealed.as_ref().map_or(Some(AclTable::default()), open) {
+            match sealed.as_ref().map_or(Some(AclTable::default()), |it| state.cipher.decrypt(it)) {
                 Some(user) => {
                     new_len += user.json_len_of(&name);
                     new_len = new_len.saturating_sub(acl_table.json_len_of(&name));
@@ -120,7 +204,7 @@ impl ReplicatedTable for UserTable {
                 None => state.unreadable.extend(sealed.map(|sealed| (name, sealed))),
             }
         }
-        if self.seal.is_none() || state.is_apart {
+        if state.is_apart || state.keys().is_empty() {
             return;
         }
         if state.unreadable.is_empty() && state.is_restored {
@@ -128,8 +212,8 @@ impl ReplicatedTable for UserTable {
                 (logged.version.counter, logged.version.timestamp);
         } else if state.is_restored && !std::mem::replace(&mut state.has_warned, true) {
             skua_coverage::warn!(
-                "users and rules are not copied, because the master has another \
-                 initAuthenticationUser or innerClientAuthenticationCredentials"
+                "users and rules are not copied, because this broker has none of their keys: give it \
+                 the master's clusterKeyFile"
             );
         }
         self.acl_table.store(Arc::new(acl_table));

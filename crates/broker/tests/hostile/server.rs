@@ -202,6 +202,7 @@ fn open(disk: &SimDisk, keys: &str, now: Millis) -> (Arc<Broker>, Arc<Store>) {
     let options = BrokerOptions {
         replica_set: skua_broker::ReplicaSetOptions::of(&settings),
         takes_files: false,
+        cluster_keys: <_>::default(),
         settings: Arc::new(settings),
         store: store.clone(),
         tiered: None,

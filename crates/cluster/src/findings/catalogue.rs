@@ -879,6 +879,46 @@ catalogue! {
         ],
         help: "docs/help/damaged-log.md",
     }
+    USERS_NOT_IN_LOG = "no-cluster-key", Broker, [Note] {
+        label: ["users are not in the log", "用户不在日志中"],
+        risk: ["The replicas and the backup of {of} do not get its users", "{of} 的副本和备份不会得到它的用户"],
+        why: ["The log has the users only with a key of the cluster.", "只有配置了集群密钥，日志才会包含用户。"],
+        advice: [
+            "Give all brokers of this name the same clusterKeyFile.",
+            "请为同名的所有 Broker 配置相同的 clusterKeyFile。",
+        ],
+        help: "docs/run/security.md",
+    }
+    USERS_BY_PASSWORDS = "users-by-passwords", Broker, [Note] {
+        label: ["passwords serve as a key", "密码被用作密钥"],
+        risk: ["The two configured passwords of {of} open all users in its log", "{of} 配置中的两个密码可以解密日志中的所有用户"],
+        why: ["Skua 0.3.0 has encrypted the users with these passwords.", "Skua 0.3.0 用这两个密码加密了用户。"],
+        advice: [
+            "Give all brokers of this name the same clusterKeyFile, and then change the passwords.",
+            "请为同名的所有 Broker 配置相同的 clusterKeyFile，然后更换密码。",
+        ],
+        help: "docs/run/secrets.md",
+    }
+    USERS_UNREADABLE = "users-unreadable", Broker, [Warning] {
+        label: ["users cannot be read", "无法读取用户"],
+        risk: ["{of} may lack users, or have their old passwords", "{of} 可能缺少用户，或仍使用旧密码"],
+        why: ["It has none of the keys of the users in its log.", "它没有日志中用户的任何一个密钥。"],
+        advice: [
+            "Give it the master's clusterKeyFile. `skua security` shows the numbers of the keys.",
+            "请为它配置主节点的 clusterKeyFile。`skua security` 会显示密钥编号。",
+        ],
+        help: "docs/run/secrets.md",
+    }
+    ACCESS_REPORT_ONLY = "access-report-only", Broker, [Warning] {
+        label: ["access control only reports", "访问控制仅作记录"],
+        risk: ["Everybody can use {of}", "任何人都可以使用 {of}"],
+        why: ["It has accessControlReportOnly=true.", "它配置了 accessControlReportOnly=true。"],
+        advice: [
+            "Remove the key when `skua security` lists no client that would be refused.",
+            "当 `skua security` 不再列出会被拒绝的客户端时，请删除该配置项。",
+        ],
+        help: "docs/run/switch-on.md",
+    }
     TABLES_FULL = "tables-full", Broker, [Warning] {
         label: ["tables are nearly full", "表即将占满"],
         risk: ["{of} will refuse new topics, groups or locks", "{of} 将拒绝新的主题、消费组或队列锁"],

@@ -18,6 +18,7 @@ use skua_protocol::body::{
 };
 use skua_protocol::names::{self, MASTER_ID};
 use skua_protocol::refusals::{ClientOperation, Refusal, RefusalState};
+use skua_protocol::tolerated::UsersInLog;
 
 use super::Severity::{Critical, Note, Warning};
 use super::catalogue::*;
@@ -441,6 +442,17 @@ impl<'a> HealthRules<'a> {
         }
         if let topics @ 1.. = status.undeleted_topics {
             self.add_for(&TOPICS_UNDELETED, broker).with("count", TemplateValue::count(topics));
+        }
+        match &status.users_in_log {
+            Some(UsersInLog::Missing) => _ = self.add_for(&USERS_NOT_IN_LOG, broker),
+            Some(UsersInLog::ByPasswords) if broker.is_master() => {
+                _ = self.add_for(&USERS_BY_PASSWORDS, broker)
+            }
+            Some(UsersInLog::Unreadable(_)) => _ = self.add_for(&USERS_UNREADABLE, broker),
+            _ => {}
+        }
+        if status.access_report_only {
+            self.add_for(&ACCESS_REPORT_ONLY, broker);
         }
         if let Some(failed) = &status.failed_deletions {
             self.add_for(&DELETIONS_FAIL, broker)

@@ -298,6 +298,11 @@ fn late_work_is_told() {
     assert_eq!(with("undeleted_topics", "1"), [(Severity::Warning, "deletion-fails")]);
     let failed = r#"{"count":1,"error":"Permission denied","first":"orders"}"#;
     assert_eq!(with("failed_deletions", failed), [(Severity::Warning, "deletion-stuck")]);
+    assert_eq!(with("users_in_log", "missing"), [(Severity::Note, "no-cluster-key")]);
+    assert_eq!(with("users_in_log", "byPasswords"), [(Severity::Note, "users-by-passwords")]);
+    let unreadable = r#"{"unreadable":[2]}"#;
+    assert_eq!(with("users_in_log", unreadable), [(Severity::Warning, "users-unreadable")]);
+    assert_eq!(with("access_report_only", "true"), [(Severity::Warning, "access-report-only")]);
     assert_eq!(with("tables_percent", "87"), [(Severity::Warning, "tables-full")]);
     assert_eq!(with("timerReadBehind", "300"), [(Severity::Warning, "timers-late")]);
     assert_eq!(with("messagesHeldForSlave", "3"), [(Severity::Warning, "messages-held")]);

@@ -41,6 +41,11 @@ impl Settings {
         }
     }
 
+    /// The value of `clusterKeyFile`, unless it is empty.
+    pub fn cluster_key_file(&self) -> Option<&str> {
+        self.auth.cluster_key_file.as_deref().filter(|path| !path.is_empty())
+    }
+
     fn has_account(&self) -> bool {
         self.given(CREDENTIALS_KEY).is_some_and(|account| !account.is_empty())
     }

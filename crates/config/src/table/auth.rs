@@ -8,6 +8,8 @@ config_table! {
     /// Authentication and authorization (Java: `AuthConfig`).
     pub struct AuthConfig("AuthConfig");
 
+    /// Not a key of RocketMQ: access control only records who would be refused, and `skua security` lists them. Requests about users and rules are still checked.
+    restart file access_control_report_only "accessControlReportOnly": bool = false;
     /// Seconds for which an unused access rule stays cached.
     needless file "aclCacheExpiredSecond": i32 = 600;
     /// The most cached access rules.
@@ -38,13 +40,15 @@ config_table! {
     restart file authorization_whitelist "authorizationWhitelist": Option<String> = None, checked requests;
     /// Not a key of RocketMQ: brokers and super users must use the signatures of Skua's brokers and tools. Such a signature is valid only for one request, one server and a short time.
     restart file @protects bound_signatures_only "boundSignaturesOnly": bool = false;
+    /// Not a key of RocketMQ: file with the numbered keys that encrypt the users in the commit log and in the object store. Without it, each broker has its own users. The broker reads changes of the file while it runs.
+    restart file cluster_key_file "clusterKeyFile": Option<String> = None;
     /// Name of the cluster in rules. Skua always uses brokerClusterName.
     needless file "clusterName": Option<String> = None;
     /// Name of the configuration. Skua always uses brokerName.
     needless file "configName": Option<String> = None;
-    /// The first user, who has all rights, as JSON with username and password.
+    /// The first user, who has all rights, as JSON with username and password. During a change it can have a secondaryPassword.
     restart file init_authentication_user "initAuthenticationUser": Option<String> = None, checked json_object;
-    /// Credentials of the broker's own requests, as JSON with accessKey and secretKey.
+    /// Credentials of the broker's own requests, as JSON with accessKey and secretKey. During a change it can have a secondarySecretKey. With "certificate":true, the TLS certificate takes the place of secretKey.
     restart file @protects inner_client_authentication_credentials "innerClientAuthenticationCredentials": Option<String> = None, checked json_object;
     /// Copies the accounts of RocketMQ 4's access control lists to users at the start.
     restart file migrate_auth_from_v1_enabled "migrateAuthFromV1Enabled": bool = false;

@@ -7,11 +7,13 @@ use skua_config::{ConfigKey, Environment, KeyEffect, Properties, ServerRole, Set
 
 /// Keys of the table that are in no class of RocketMQ: two that its start script reads, five from
 /// its examples, and Skua's own keys.
-const IN_NO_CLASS: [&str; 42] = [
+const IN_NO_CLASS: [&str; 44] = [
     "abortFile",
+    "accessControlReportOnly",
     "advertisedPort",
     "boundSignaturesOnly",
     "clientRefreshMillis",
+    "clusterKeyFile",
     "dLegerWaitForAllPeers",
     "enableMasterLease",
     "externalAddr",

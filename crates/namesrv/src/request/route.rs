@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use skua_protocol::names::{self, ANY_TOPIC_TYPE, MESSAGE_GROUP_QUEUES_FIELD, PROBE_FIELD};
+use skua_protocol::names::{
+    self, ANY_TOPIC_TYPE, MESSAGE_GROUP_QUEUES_FIELD, ONLY_KNOWN_QUEUES, PROBE_FIELD,
+};
 use skua_protocol::refusals::{ClientOperation, RefusedRequest};
 use skua_protocol::request::GetRouteInfoByTopic;
 use skua_protocol::service::{Peer, ServiceOutcome};
@@ -51,10 +53,12 @@ pub(crate) fn query(
     let topic = request.fields.get("topic").unwrap_or_default();
     let mut state = namesrv.state();
     let NamesrvState { routes, message_groups, .. } = &mut *state;
-    message_groups.is_in_use = true;
-    let is_added = wanted == ANY_TOPIC_TYPE && message_groups.has_room_for_any_type();
-    if is_added || message_groups.get(topic).is_some() {
-        message_groups.update(topic, routes, now);
+    if wanted != ONLY_KNOWN_QUEUES {
+        message_groups.is_in_use = true;
+        let is_added = wanted == ANY_TOPIC_TYPE && message_groups.has_room_for_any_type();
+        if is_added || message_groups.get(topic).is_some() {
+            message_groups.update(topic, routes, now);
+        }
     }
     if let Some(queues) = message_groups.get(topic) {
         answer.fields.push(MESSAGE_GROUP_QUEUES_FIELD, json::to_string(queues));

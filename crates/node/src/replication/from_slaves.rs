@@ -27,6 +27,7 @@ use skua_broker::REGISTERED_EPOCH_BITS;
 use skua_broker::SlaveLinkStatus;
 use skua_protocol::blocking::block_in_place;
 use skua_protocol::body::{ClusterInfo, DataVersion};
+use skua_protocol::names::HAD_SLAVES_KEY;
 use skua_protocol::names::MASTER_ID;
 use skua_protocol::request::{GetBrokerClusterInfo, QueryDataVersion};
 use skua_protocol::{Command, ReplicaSetId, ResponseCode, json};
@@ -122,7 +123,7 @@ pub(crate) struct SlaveDiscovery {
 impl SlaveDiscovery {
     pub(crate) fn new(own: Arc<LocalBroker>, client: RpcClient) -> Self {
         let (namesrvs, names) = (own.name_servers.clone(), &own.settings.broker);
-        let had_slaves = NameServerEntry::new("hadSlaves", client.clone(), namesrvs, names);
+        let had_slaves = NameServerEntry::new(HAD_SLAVES_KEY, client.clone(), namesrvs, names);
         Self { own, client, had_slaves }
     }
 

@@ -12,17 +12,17 @@ use futures_util::future::OptionFuture;
 use skua_broker::Role;
 use skua_ha::{
     AdmissionPolicy, DuplicateBrokerId, LinkError, LogRange, MasterAction, MasterLink,
-    MasterLinkOptions, ReplicaProgress, ReplicationKey, checksum,
+    MasterLinkOptions, ReplicaProgress, checksum,
 };
 use skua_protocol::{Millis, PhysicalOffset};
 use skua_remoting::canonical;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::{ReplicationState, entry_key, reverse_group, write_or_flush};
+use super::{ReplicationState, accepted_keys, reverse_group, write_or_flush};
 use crate::parts::NodeParts;
 use crate::peer_connections::{PeerConnections, PeerPermit};
 use crate::repair_peers::note_copy;
-use crate::runtime::{AcceptedConnection, Listener, Stream, Task};
+use crate::runtime::{AcceptedConnection, CertifiedStream, Listener, Task};
 
 /// The time limit of a TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -94,6 +94,7 @@ async fn admits(
     shared: &ReplicationState,
     addr: SocketAddr,
     local: SocketAddr,
+    certified: Option<&str>,
 ) -> anyhow::Result<AdmissionPolicy> {
     let NodeParts { runtime, broker, auth, java_slaves, .. } = &*shared.parts;
     let is_known = || {
@@ -108,11 +109,8 @@ async fn admits(
     let further = broker.authorizer().own_addresses().iter().map(|own| own.ip());
     let further = further.map(|ip| SocketAddr::new(ip, local.port()));
     let own: BTreeSet<SocketAddr> = named.chain(further).chain([local]).map(canonical).collect();
-    let keys: Vec<ReplicationKey> =
-        own.into_iter().filter_map(|to| entry_key(shared, to)).collect();
-    if keys.is_empty() {
-        return Ok(AdmissionPolicy::Nobody);
-    }
+    let Some(account) = &auth.account else { return Ok(AdmissionPolicy::Nobody) };
+    let keys = own.into_iter().flat_map(|to| accepted_keys(account, to, certified)).collect();
     let nonce = runtime.system().random()?;
     let (words, _) = nonce.as_chunks::<8>();
     Ok(AdmissionPolicy::Authenticated(keys, [0, 1, 2, 3].map(|nth| u64::from_be_bytes(words[nth]))))
@@ -193,7 +191,7 @@ async fn serve(
 async fn run(
     shared: &Arc<ReplicationState>,
     to: AllowedPeer,
-    stream: Box<dyn Stream>,
+    (stream, certified): CertifiedStream,
     (addr, local): (SocketAddr, SocketAddr),
     permit: &PeerPermit,
 ) -> std::io::Result<LinkError> {
@@ -205,7 +203,8 @@ async fn run(
     let trusted = replicas.trusted(addr.ip());
     let replica = (to == AllowedPeer::Slaves).then(|| replicas.connected(addr));
     let mut holder = None;
-    let admits = admits(shared, addr, local).await.map_err(std::io::Error::other)?;
+    let admits =
+        admits(shared, addr, local, certified.as_deref()).await.map_err(std::io::Error::other)?;
     let mut link = MasterLink::new(rules(shared, to, admits), trusted, runtime.monotonic())
         .in_replica_set(shared.replica_set.id());
     let epoch_log = shared.epoch_log.as_ref().filter(|_| to == AllowedPeer::Slaves);

@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::Context;
 use bytes::BytesMut;
+use skua_acl::Credentials;
 use skua_broker::{Role, SlaveLinkStatus};
 use skua_ha::{ReplicationKey, wire};
 use skua_remoting::canonical;
@@ -67,6 +68,16 @@ struct ReplicationState {
 fn entry_key(shared: &ReplicationState, to: SocketAddr) -> Option<ReplicationKey> {
     let account = shared.parts.auth.account.as_ref()?;
     Some(ReplicationKey(account.prove("replication", &[canonical(to).to_string().as_bytes()])))
+}
+
+/// The right keys of a slave that connects to `to` with a certificate for `certified`.
+fn accepted_keys(
+    account: &Credentials,
+    to: SocketAddr,
+    certified: Option<&str>,
+) -> Vec<ReplicationKey> {
+    let proofs = account.accepted_proofs(certified, "replication", &[to.to_string().as_bytes()]);
+    proofs.into_iter().map(ReplicationKey).collect()
 }
 
 /// The group number that a slave and its master use when the master fetches lost records from the

@@ -8,6 +8,13 @@ use serde::{Deserialize, Serialize};
 pub struct UserInfo {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub password: Option<String>,
+    /// Only in Skua: a further password that is valid during a change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub secondary_password: Option<String>,
+    /// Only in Skua, for a change. True: the old password becomes the secondary one. False: the
+    /// secondary password is dropped.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep_old_password: Option<bool>,
     /// `enable` or `disable`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user_status: Option<String>,

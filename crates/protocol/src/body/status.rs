@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{AbandonedTransactions, OpenTransactions, RetentionState, TieredState};
 use crate::json;
+use crate::tolerated::UsersInLog;
 
 macro_rules! key {
     ($field:ident) => {
@@ -94,6 +95,11 @@ broker_status! {
     certificate_end "certificateEndMillis": Option<i64>,
     /// The number of users with rules, if the broker does not check rules.
     rules_not_enforced "rulesNotEnforced": usize,
+    /// Set if the users need an operator: they are not in the log although the log has copies, they are
+    /// encrypted with passwords, or this broker cannot read them.
+    users_in_log: Option<UsersInLog>,
+    /// Access control refuses nothing (`accessControlReportOnly`).
+    access_report_only: bool,
     /// The deleted topics whose queues this replica cannot empty. It does not become master meanwhile.
     undeleted_topics: usize,
     /// The deletions that fail at this master. Nobody can use their topics and groups meanwhile.

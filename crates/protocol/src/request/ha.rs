@@ -155,8 +155,8 @@ headers! {
         challenge: ByteString,
         /// The address at which the name server asks the broker.
         to: ByteString,
-        /// The public key from an earlier answer. Without it, the broker answers only about requests of
-        /// brokers and administrators.
+        /// The public keys that the name server accepts, separated by commas. Without one of its own,
+        /// the broker answers only about requests of brokers and administrators.
         key: Option<ByteString>,
     }
 
@@ -168,7 +168,9 @@ headers! {
         cause: Option<ByteString>,
         /// The public key of the brokers' account, in base64. All brokers with the account have the same.
         key: ByteString,
-        /// The signature over the question and `signer`, in base64.
+        /// Both public keys, separated by a comma, while the account has two passwords.
+        keys: Option<ByteString>,
+        /// The signature over the question, `signer` and `keys`, in base64.
         proof: ByteString,
     }
 }

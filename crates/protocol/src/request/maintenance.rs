@@ -8,7 +8,12 @@ headers! {
     /// The answer's body is a list of [`AuditEntry`](crate::body::AuditEntry), the newest first.
     request GetChanges => () {
         count: i32,
+        /// True: the requests that access control has refused, and not the changes.
+        refused: Option<bool>,
     }
+
+    /// The answer's body is an [`AccessReport`](crate::tolerated::AccessReport).
+    request GetAccessReport => () {}
 
     /// The answer's body is seven 64-bit integers: last read time, last timer log position, last
     /// timer queue offset, the master's timer queue offset, and a data version's state version,

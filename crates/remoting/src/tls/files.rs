@@ -66,16 +66,39 @@ pub(crate) fn certs(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsFile
     Ok(certs)
 }
 
-/// When a certificate expires; `None` if it cannot be parsed (RFC 5280, `notAfter`).
-pub(crate) fn not_after(cert: &[u8]) -> Option<Millis> {
-    fn members(sequence: AnyRef<'_>) -> impl Iterator<Item = AnyRef<'_>> {
-        let mut reader = SliceReader::new(sequence.value()).ok();
-        std::iter::from_fn(move || reader.as_mut()?.decode().ok())
-    }
+/// The sequences in the signed part of a certificate, by their place after the algorithm (RFC 5280).
+#[derive(Clone, Copy)]
+pub(crate) enum CertificateField {
+    Issuer = 1,
+    Validity = 2,
+    Subject = 3,
+}
+
+fn members(sequence: AnyRef<'_>) -> impl Iterator<Item = AnyRef<'_>> {
+    let mut reader = SliceReader::new(sequence.value()).ok();
+    std::iter::from_fn(move || reader.as_mut()?.decode().ok())
+}
+
+fn field(cert: &[u8], field: CertificateField) -> Option<AnyRef<'_>> {
     let signed = members(AnyRef::from_der(cert).ok()?).next()?;
-    // The sequences are the algorithm, the issuer and then the validity.
-    let validity = members(signed).filter(|member| member.tag() == Tag::Sequence).nth(2)?;
-    let end = members(validity).nth(1)?;
+    members(signed).filter(|member| member.tag() == Tag::Sequence).nth(field as usize)
+}
+
+/// The common name of a certificate's subject or issuer. `None` unless there is exactly one.
+pub(crate) fn common_name(cert: &[u8], of: CertificateField) -> Option<&str> {
+    /// The object identifier 2.5.4.3.
+    const COMMON_NAME: [u8; 3] = [0x55, 4, 3];
+    let pairs = members(field(cert, of)?).flat_map(members);
+    let mut names =
+        pairs.filter(|pair| members(*pair).next().is_some_and(|it| it.value() == COMMON_NAME));
+    let name = members(names.next().filter(|_| names.next().is_none())?).nth(1)?;
+    let is_text = matches!(name.tag(), Tag::Utf8String | Tag::PrintableString | Tag::Ia5String);
+    std::str::from_utf8(name.value()).ok().filter(|_| is_text)
+}
+
+/// When a certificate expires; `None` if it cannot be parsed.
+pub(crate) fn not_after(cert: &[u8]) -> Option<Millis> {
+    let end = members(field(cert, CertificateField::Validity)?).nth(1)?;
     let since_1970 = match end.tag() {
         Tag::UtcTime => end.decode_as::<UtcTime>().ok()?.to_unix_duration(),
         _ => end.decode_as::<GeneralizedTime>().ok()?.to_unix_duration(),

@@ -10,21 +10,26 @@ mod stream;
 mod verify;
 
 use std::io;
+use std::net::IpAddr;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::{PrivateKeyDer, ServerName};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use skua_protocol::Millis;
 use skua_protocol::sync::lock;
+use skua_protocol::tolerated::{AccessReport, Tolerance, ToleratedUses};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use files::WatchedFiles;
+use files::{CertificateField, WatchedFiles, common_name};
+use stream::ClientSession;
 use verify::{
     AcceptAnyClientCert, AcceptAnyServerCert, TrustedClientVerifier, TrustedServerVerifier,
 };
@@ -77,6 +82,10 @@ pub struct ServerTlsOptions {
     /// True if clients' certificates must come from `trust` (`tls.server.authClient`).
     pub check_clients: bool,
     pub trust: Option<PathBuf>,
+    /// A checked certificate names the client's user (`tls.server.userFromCertificate`).
+    pub names_users: bool,
+    /// The port speaks HTTP/1.1, and not gRPC.
+    pub is_http1: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -86,6 +95,8 @@ pub struct ClientTlsOptions {
     /// True if servers' certificates must come from `trust` (`tls.client.authServer`).
     pub check_servers: bool,
     pub trust: Option<PathBuf>,
+    /// A name that a server's certificate may have instead of its own (`tls.client.serverName`).
+    pub server_name: Option<String>,
 }
 
 /// The reason why TLS cannot be used.
@@ -108,21 +119,39 @@ fn provider() -> Arc<CryptoProvider> {
     CRYPTO_PROVIDER.get_or_init(|| Arc::new(rustls::crypto::ring::default_provider())).clone()
 }
 
+fn now() -> Millis {
+    Millis(std::time::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as i64))
+}
+
 /// The TLS configuration of a server, with its certificates.
 pub struct ServerTls {
     options: ServerTlsOptions,
     config: ArcSwapOption<ServerConfig>,
-    certificate_end: Mutex<Option<Millis>>,
+    loaded: Mutex<LoadedFiles>,
+    /// Grows with each reload, so that connections check their certificates again.
+    reloads: AtomicU64,
     watched: Mutex<WatchedFiles>,
+    tolerated: ToleratedUses,
+}
+
+/// Facts about the files in use.
+#[derive(Default)]
+struct LoadedFiles {
+    certificate_end: Option<Millis>,
+    /// The issuer of the server's certificate.
+    authority: Option<String>,
+    /// Set if clients' certificates are checked, with the number of trusted certificates.
+    verifier: Option<(Arc<TrustedClientVerifier>, usize)>,
 }
 
 impl ServerTls {
     /// Reads the files. In test mode, the certificate is made for the first TLS client.
     pub fn new(options: ServerTlsOptions) -> Result<Arc<Self>, TlsError> {
         let watched = WatchedFiles::new([&options.own.key, &options.own.cert, &options.trust]);
-        let (config, certificate_end) = (ArcSwapOption::empty(), Mutex::default());
-        let tls = Self { config, certificate_end, watched: Mutex::new(watched), options };
-        if tls.options.mode != TlsMode::Disabled && !tls.options.test {
+        let (config, loaded, reloads, tolerated) = <_>::default();
+        let tls =
+            Self { config, loaded, reloads, watched: Mutex::new(watched), tolerated, options };
+        if tls.has_own_certificate() {
             tls.config.store(Some(Arc::new(tls.load()?)));
         }
         Ok(Arc::new(tls))
@@ -134,19 +163,81 @@ impl ServerTls {
 
     /// When the first certificate of the chain in use expires; `None` without a certificate from a file.
     pub fn certificate_end(&self) -> Option<Millis> {
-        *lock(&self.certificate_end)
+        lock(&self.loaded).certificate_end
+    }
+
+    /// Returns true if the certificate comes from a file.
+    pub fn has_own_certificate(&self) -> bool {
+        self.options.mode != TlsMode::Disabled && !self.options.test
+    }
+
+    /// Adds the state of TLS, and the clients that the next step of a change would refuse.
+    pub fn add_to(&self, report: &mut AccessReport) {
+        report.tls = format!("{:?}", self.mode()).to_lowercase();
+        report.authority.clone_from(&lock(&self.loaded).authority);
+        self.tolerated.add_to(report, now());
+    }
+
+    /// Takes over a client's connection that is plain, or whose handshake has ended. The connection
+    /// fails as soon as its certificate is no longer trusted.
+    pub fn admit(self: &Arc<Self>, stream: &mut MaybeTlsStream, client: IpAddr) -> io::Result<()> {
+        if !self.has_own_certificate() {
+            return Ok(());
+        }
+        let session = self.session(stream.peer_certificates(), client)?;
+        stream.set_session(session);
+        Ok(())
+    }
+
+    /// Checks a connection against the files in use. `chain` is `None` without TLS.
+    fn session(
+        self: &Arc<Self>,
+        chain: Option<&[CertificateDer<'_>]>,
+        client: IpAddr,
+    ) -> io::Result<ClientSession> {
+        let reloads = self.reloads();
+        let authorities = lock(&self.loaded).verifier.as_ref().map_or(0, |(_, count)| *count);
+        self.verify(chain.unwrap_or_default())?;
+        let cert = chain.and_then(<[_]>::first).filter(|_| authorities > 0);
+        let name = |of| cert.and_then(|cert| common_name(cert, of));
+        let kind = match (chain, cert) {
+            (None, _) => Some(Tolerance::PlainText),
+            (_, None) => (authorities > 0).then_some(Tolerance::NoCertificate),
+            (_, Some(_)) => (authorities > 1).then_some(Tolerance::Authority),
+        };
+        let user = name(CertificateField::Subject);
+        let texts = (user.unwrap_or_default(), name(CertificateField::Issuer).unwrap_or_default());
+        let tolerated = kind.and_then(|kind| self.tolerated.record(kind, client, texts, now()));
+        let user = user.filter(|_| self.options.names_users).map(Arc::from);
+        Ok(ClientSession { tls: self.clone(), client, reloads, user, _tolerated: tolerated })
+    }
+
+    fn reloads(&self) -> u64 {
+        self.reloads.load(Ordering::Acquire)
+    }
+
+    fn verify(&self, chain: &[CertificateDer<'_>]) -> io::Result<()> {
+        let verifier = lock(&self.loaded).verifier.clone();
+        let Some(((verifier, _), (cert, between))) = verifier.zip(chain.split_first()) else {
+            return Ok(());
+        };
+        let verified = verifier.verify_client_cert(cert, between, UnixTime::now());
+        verified.map(drop).map_err(|error| {
+            io::Error::other(format!("the client's certificate is no longer trusted: {error}"))
+        })
     }
 
     /// Loads the files again if one has changed; returns `None` otherwise. After an error, the old
     /// certificates stay in use.
     pub fn refresh(&self) -> Option<Result<(), TlsError>> {
-        if self.options.mode == TlsMode::Disabled || self.options.test {
+        if !self.has_own_certificate() {
             return None;
         }
         let mut watched = lock(&self.watched);
         watched.changed().then(|| {
             let loaded = self.load()?;
             self.config.store(Some(Arc::new(loaded)));
+            self.reloads.fetch_add(1, Ordering::Release);
             Ok(())
         })
     }
@@ -177,24 +268,31 @@ impl ServerTls {
                 "every certificate of a client is accepted: set tls.server.authClient=true"
             );
         }
+        let mut verifier = None;
         let config = match (client_auth, check_clients, test) {
             (ClientAuth::None, ..) => versions.with_no_client_auth(),
             (_, true, false) => {
                 let trust =
                     trust.as_ref().ok_or(TlsError::Missing { key: "tls.server.trustCertPath" })?;
                 let roots = files::certs(trust)?;
-                versions.with_client_cert_verifier(Arc::new(TrustedClientVerifier::new(
-                    roots, mandatory,
-                )?))
+                let count = roots.len();
+                let trusted = Arc::new(TrustedClientVerifier::new(roots, mandatory)?);
+                verifier = Some((trusted.clone(), count));
+                versions.with_client_cert_verifier(trusted)
             }
             _ => versions.with_client_cert_verifier(Arc::new(AcceptAnyClientCert { mandatory })),
         };
         let ends = own.cert.iter().filter_map(|cert| files::not_after(cert));
-        *lock(&self.certificate_end) = ends.min().filter(|_| !test);
+        let issuer = own.cert.first().and_then(|cert| common_name(cert, CertificateField::Issuer));
+        *lock(&self.loaded) = LoadedFiles {
+            certificate_end: ends.min().filter(|_| !test),
+            authority: issuer.filter(|_| !test).map(str::to_owned),
+            verifier,
+        };
         let own = Arc::new(rustls::sign::SingleCertAndKey::from(own));
         let mut config = config.with_cert_resolver(own);
         // gRPC clients require ALPN. Remoting clients send no protocol.
-        config.alpn_protocols = vec![b"h2".to_vec()];
+        config.alpn_protocols = vec![if self.options.is_http1 { "http/1.1" } else { "h2" }.into()];
         Ok(config)
     }
 
@@ -234,6 +332,11 @@ impl ClientTls {
         Ok(Arc::new(tls))
     }
 
+    /// Whether servers get a certificate, which may name a user.
+    pub fn has_certificate(&self) -> bool {
+        self.options.own.cert.is_some()
+    }
+
     /// Like [`ServerTls::refresh`].
     pub fn refresh(&self) -> Option<Result<(), TlsError>> {
         if self.options.test {
@@ -248,14 +351,14 @@ impl ClientTls {
     }
 
     fn load(&self) -> Result<ClientConfig, TlsError> {
-        let ClientTlsOptions { test, own, check_servers, trust } = &self.options;
+        let ClientTlsOptions { test, own, check_servers, trust, server_name } = &self.options;
         let versions = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()?;
         let verifier: Arc<dyn rustls::client::danger::ServerCertVerifier> = if check_servers & !test
         {
             let trust =
                 trust.as_ref().ok_or(TlsError::Missing { key: "tls.client.trustCertPath" })?;
-            Arc::new(TrustedServerVerifier::new(files::certs(trust)?)?)
+            Arc::new(TrustedServerVerifier::new(files::certs(trust)?, server_name.clone()))
         } else {
             Arc::new(AcceptAnyServerCert)
         };

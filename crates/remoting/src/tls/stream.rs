@@ -1,7 +1,7 @@
 //! A connection with or without TLS.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -9,9 +9,12 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf, Bytes};
 use futures_util::FutureExt;
 use rustls::ServerConfig;
+use rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::{Accept, TlsAcceptor, TlsStream};
+
+use super::ServerTls;
 
 /// A socket whose first bytes were already read. They are returned first.
 pub(crate) struct PrefixedStream {
@@ -77,6 +80,18 @@ impl AsyncWrite for PrefixedStream {
 /// The bytes of a connection, after decryption if it uses TLS.
 pub struct MaybeTlsStream {
     kind: StreamKind,
+    session: Option<Box<ClientSession>>,
+}
+
+/// A server's knowledge of a client's connection. See [`ServerTls::admit`].
+pub(super) struct ClientSession {
+    pub tls: Arc<ServerTls>,
+    pub client: IpAddr,
+    /// The reloads of the server's files that the certificate was checked against.
+    pub reloads: u64,
+    pub user: Option<Arc<str>>,
+    /// Counts the connection as open.
+    pub _tolerated: Option<Arc<()>>,
 }
 
 enum StreamKind {
@@ -90,17 +105,17 @@ enum StreamKind {
 
 impl MaybeTlsStream {
     pub fn plain(socket: TcpStream) -> Self {
-        Self { kind: StreamKind::Plain(socket) }
+        Self { kind: StreamKind::Plain(socket), session: None }
     }
 
     pub(crate) fn tls(stream: TlsStream<PrefixedStream>) -> Self {
-        Self { kind: StreamKind::Tls(Box::new(stream)) }
+        Self { kind: StreamKind::Tls(Box::new(stream)), session: None }
     }
 
     /// Accepts a TLS connection whose first bytes, `before`, were already read.
     pub(crate) fn accept(socket: TcpStream, before: Bytes, config: Arc<ServerConfig>) -> Self {
         let accept = TlsAcceptor::from(config).accept(PrefixedStream { before, socket });
-        Self { kind: StreamKind::Accepting(Box::new(accept)) }
+        Self { kind: StreamKind::Accepting(Box::new(accept)), session: None }
     }
 
     /// Changes a plain connection to TLS. `before` was already read. Does nothing if TLS is in use.
@@ -109,6 +124,29 @@ impl MaybeTlsStream {
             StreamKind::Plain(socket) => Self::accept(socket, before, config).kind,
             other => other,
         };
+    }
+
+    /// The user that the client's certificate names, if the server lets certificates name users.
+    pub fn certified_user(&self) -> Option<Arc<str>> {
+        self.session.as_ref()?.user.clone()
+    }
+
+    /// `None` without TLS.
+    pub(super) fn peer_certificates(&self) -> Option<&[CertificateDer<'static>]> {
+        let StreamKind::Tls(stream) = &self.kind else { return None };
+        Some(stream.get_ref().1.peer_certificates().unwrap_or_default())
+    }
+
+    pub(super) fn set_session(&mut self, session: ClientSession) {
+        self.session = Some(Box::new(session));
+    }
+
+    /// Fails if the server has new files that do not trust the client.
+    fn check_session(&mut self) -> io::Result<()> {
+        if let Some(old) = self.session.as_ref().filter(|it| it.reloads != it.tls.reloads()) {
+            self.set_session(old.tls.session(self.peer_certificates(), old.client)?);
+        }
+        Ok(())
     }
 
     /// Fails during the TLS handshake.
@@ -173,6 +211,7 @@ impl AsyncRead for MaybeTlsStream {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         ready!(self.poll_established(cx))?;
+        self.check_session()?;
         match &mut self.kind {
             StreamKind::Plain(socket) => Pin::new(socket).poll_read(cx, buf),
             StreamKind::Tls(stream) => Pin::new(stream).poll_read(cx, buf),

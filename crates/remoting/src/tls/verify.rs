@@ -1,12 +1,12 @@
 //! Checks of certificates.
 //!
-//! Like in Java, a certificate is accepted if its chain ends at a trusted certificate, or if it is
-//! itself trusted. Its name is not compared, because clients connect to addresses.
+//! A certificate is accepted if its chain ends at a trusted certificate, or if it is itself trusted.
+//! In the first case, a server's certificate must also have the right name. Java compares no names.
 
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::verify_server_cert_signed_by_trust_anchor;
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::server::WebPkiClientVerifier;
@@ -16,6 +16,7 @@ use rustls::{
     SignatureScheme,
 };
 
+use super::files::{CertificateField, common_name};
 use super::{TlsError, provider, roots};
 
 /// Checks the signature of a handshake, which proves that the other side has the certificate's key.
@@ -86,11 +87,21 @@ impl ServerCertVerifier for AcceptAnyServerCert {
 pub(crate) struct TrustedServerVerifier {
     trusted: Vec<CertificateDer<'static>>,
     roots: RootCertStore,
+    /// A name that every server may have instead of its own.
+    shared_name: Option<String>,
 }
 
 impl TrustedServerVerifier {
-    pub(crate) fn new(trusted: Vec<CertificateDer<'static>>) -> Result<Self, TlsError> {
-        Ok(Self { roots: roots(&trusted), trusted })
+    pub(crate) fn new(trusted: Vec<CertificateDer<'static>>, shared_name: Option<String>) -> Self {
+        Self { roots: roots(&trusted), trusted, shared_name }
+    }
+
+    /// Certificates from RocketMQ's guide have only a common name, so the shared name may be that.
+    fn has_shared_name(&self, cert: &CertificateDer<'_>, parsed: &ParsedCertificate<'_>) -> bool {
+        self.shared_name.as_deref().is_some_and(|name| {
+            ServerName::try_from(name).is_ok_and(|name| verify_server_name(parsed, &name).is_ok())
+                || common_name(cert, CertificateField::Subject) == Some(name)
+        })
     }
 }
 
@@ -99,7 +110,7 @@ impl ServerCertVerifier for TrustedServerVerifier {
         &self,
         cert: &CertificateDer<'_>,
         between: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
+        name: &ServerName<'_>,
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
@@ -112,9 +123,16 @@ impl ServerCertVerifier for TrustedServerVerifier {
             now,
             algorithms,
         ) {
-            Err(error) if !is_trusted_itself(&error, cert, &self.trusted) => Err(error),
-            _ => Ok(ServerCertVerified::assertion()),
+            Err(error) if !is_trusted_itself(&error, cert, &self.trusted) => return Err(error),
+            _ if self.trusted.contains(cert) || self.has_shared_name(cert, &parsed) => {}
+            _ => verify_server_name(&parsed, name).map_err(|error| {
+                Error::General(format!(
+                    "{error}. Add this name to the server's certificate, or set tls.client.serverName \
+                     to a name in it"
+                ))
+            })?,
         }
+        Ok(ServerCertVerified::assertion())
     }
 
     signatures!();

@@ -339,3 +339,51 @@ fn a_server_knows_when_its_certificate_expires() {
         assert_eq!(tls.certificate_end().map(|end| end.0 / 1000), Some(seconds));
     }
 }
+
+#[tokio::test]
+async fn a_servers_certificate_needs_its_address_or_the_shared_name() {
+    let dir = TempDir::new().expect("a folder");
+    let ours = Authority::new(dir.path(), "ours");
+    let own = files(ours.issue_without_host("tenant"));
+    let (running, _) = server(ServerTlsOptions { own, ..Default::default() });
+    let expecting = |name: Option<&str>| {
+        let (trust, server_name) = (Some(ours.trust()), name.map(str::to_owned));
+        client(ClientTlsOptions { check_servers: true, trust, server_name, ..Default::default() })
+    };
+    let error = echo(&expecting(None), &running, "hello").await.expect_err("another name");
+    assert!(error.to_string().contains("tls.client.serverName"), "{error}");
+    fails(&expecting(Some("broker")), &running).await;
+    works(&expecting(Some("tenant")), &running).await;
+}
+
+#[tokio::test]
+async fn an_open_connection_ends_when_its_authority_is_no_longer_trusted() {
+    let dir = TempDir::new().expect("a folder");
+    let [old, new] = ["old", "new"].map(|name| Authority::new(dir.path(), name));
+    let trust = dir.path().join("trust.pem");
+    let pem = |authority: &Authority| std::fs::read_to_string(authority.trust()).expect("a file");
+    std::fs::write(&trust, pem(&old) + &pem(&new)).expect("a file");
+    let (running, tls) = server(ServerTlsOptions {
+        own: files(new.issue("server", VALID)),
+        client_auth: ClientAuth::Require,
+        check_clients: true,
+        trust: Some(trust.clone()),
+        ..Default::default()
+    });
+    let clients = [(&old, "ann"), (&new, "bob")].map(|(authority, name)| {
+        client(ClientTlsOptions { own: files(authority.issue(name, VALID)), ..Default::default() })
+    });
+    for client in &clients {
+        works(client, &running).await;
+    }
+    let mut report = skua_protocol::tolerated::AccessReport::default();
+    tls.add_to(&mut report);
+    let uses =
+        Vec::from_iter(report.uses.iter().map(|it| (&*it.user, &*it.detail, it.connections)));
+    assert_eq!(uses, [("ann", "old", 1), ("bob", "new", 1)]);
+
+    std::fs::write(&trust, pem(&new)).expect("a file");
+    assert!(matches!(tls.refresh(), Some(Ok(()))));
+    fails(&clients[0], &running).await;
+    works(&clients[1], &running).await;
+}

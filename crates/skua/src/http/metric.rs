@@ -192,6 +192,7 @@ metrics! {
     BAD_INPUT = counter "skua_bad_input", "Connections closed because they sent invalid data";
     TLS_HANDSHAKES = counter "skua_tls_handshakes", "TLS handshakes done with clients";
     TLS_FAILURES = counter "skua_tls_failures", "Connections closed because TLS failed or was missing";
+    PLAIN_CONNECTIONS = gauge "skua_plain_connections", "Open connections without TLS at a server that has a certificate";
     TLS_CERTIFICATE_END_SECONDS = gauge "skua_tls_certificate_end_seconds", "Unix time at which the server's certificate expires";
     CLOCK_SECONDS = gauge "skua_clock_seconds", "Unix time on the server's clock";
     BUILD_INFO = gauge "skua_build_info", "Skua's version, as a label";

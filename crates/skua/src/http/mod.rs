@@ -26,6 +26,7 @@ use serde_json::json;
 use skua_config::{MetricsExporterType, ServerRole, Settings};
 use skua_protocol::quota::{QuotaOwner, QuotaUsage, evict, room};
 use skua_protocol::sync::lock;
+use skua_remoting::tls::{ServerTls, TLS_HANDSHAKE_BYTE};
 use skua_remoting::wrong_port::Protocol;
 use skua_remoting::{BindOptions, Listener, descriptors};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -143,7 +144,7 @@ pub(crate) fn start(
         }
     };
     let addr = listener.local_addr()?;
-    tokio::spawn(accept(listener, routes(health)));
+    tokio::spawn(accept(listener, routes(health), None));
     Ok(Some(addr))
 }
 
@@ -186,14 +187,14 @@ fn address(settings: &Settings) -> anyhow::Result<Option<(String, u16, bool)>> {
 
 /// The paths of the port.
 pub fn routes(health: Arc<HealthRegistry>) -> Router {
-    Router::new()
-        .route("/health", get(live))
-        .route("/ready", get(ready))
-        .route("/metrics", get(metrics))
-        .with_state(health)
+    Router::new().route("/metrics", get(metrics)).with_state(health.clone()).merge(probes(health))
 }
 
-async fn accept(listener: TcpListener, routes: Router) {
+fn probes(health: Arc<HealthRegistry>) -> Router {
+    Router::new().route("/health", get(live)).route("/ready", get(ready)).with_state(health)
+}
+
+async fn accept(listener: TcpListener, routes: Router, tls: Option<Arc<ServerTls>>) {
     let open = Arc::new(Mutex::new(BTreeMap::<u64, (QuotaOwner, AbortHandle)>::new()));
     for number in 0.. {
         let (socket, addr) = match descriptors::accept(&listener).await {
@@ -205,7 +206,7 @@ async fn accept(listener: TcpListener, routes: Router) {
             }
         };
         let (routes, places) = (routes.clone().layer(Extension(addr.ip())), open.clone());
-        let mut open = lock(&open);
+        let (mut open, tls) = (lock(&open), tls.clone());
         if open.len() >= CONNECTIONS_MAX {
             let part = |(&id, (holder, _)): (&u64, &(QuotaOwner, AbortHandle))| QuotaUsage {
                 holder: holder.clone(),
@@ -226,7 +227,21 @@ async fn accept(listener: TcpListener, routes: Router) {
                 Ok(Ok(1)) if Protocol::of(&first) == Some(Protocol::Remoting) => {
                     Protocol::Remoting.refuse(socket, addr).await;
                 }
-                Ok(Ok(1)) => connection(socket, routes, CONNECTION_AGE_MAX).await,
+                Ok(Ok(1)) => match tls {
+                    None => connection(socket, routes, CONNECTION_AGE_MAX).await,
+                    Some(tls) if first == [TLS_HANDSHAKE_BYTE] => {
+                        if let Ok(Ok(stream)) =
+                            timeout(HEADER_READ_TIMEOUT, tls.accept(socket)).await
+                        {
+                            connection(stream, routes, CONNECTION_AGE_MAX).await;
+                        }
+                    }
+                    Some(_) => {
+                        let refusal = (StatusCode::BAD_REQUEST, "This port needs https://\n");
+                        connection(socket, Router::new().fallback(refusal), HEADER_READ_TIMEOUT)
+                            .await;
+                    }
+                },
                 _ => {}
             }
             lock(&places).remove(&number);

@@ -1,14 +1,16 @@
 //! Sets up the broker's access control, and reads the files of ACL 1.0.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, bail};
 use skua_acl::plain::{PlainAcl, file::FILE_LEN_MAX};
 use skua_acl::{AclTable, Authorizer};
 use skua_broker::{Broker, broker_account_is_admin, configured_users};
-use skua_config::Settings;
+use skua_config::{BrokerRole, Settings};
+
+use crate::security::read_cluster_keys;
 
 /// How often the files are checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -50,7 +52,7 @@ pub(crate) fn check(settings: &Settings) -> anyhow::Result<()> {
 /// files.
 pub(crate) fn start_authorizer(
     settings: &Settings,
-    broker: &Broker,
+    broker: &Arc<Broker>,
 ) -> anyhow::Result<Arc<Authorizer>> {
     let auth = &settings.auth;
     let authorizer = broker.authorizer().clone();
@@ -70,6 +72,25 @@ pub(crate) fn start_authorizer(
              their own, which may do only what brokers do"
         );
     }
+    if authorizer.only_reports() {
+        tracing::warn!(
+            "accessControlReportOnly=true: everybody can use this broker. `skua security` shows who would \
+             be refused without this key"
+        );
+    }
+    let store = &settings.store;
+    let has_replicas = store.enable_dleger_commit_log
+        || settings.broker.enable_controller_mode
+        || store.broker_role != BrokerRole::AsyncMaster;
+    match settings.cluster_key_file() {
+        Some(path) => {
+            _ = tokio::spawn(follow_cluster_keys(path.to_owned(), Arc::downgrade(broker)))
+        }
+        None if auth.authentication_enabled && has_replicas => tracing::warn!(
+            "the brokers of this name need clusterKeyFile to share their users (docs/run/security.md)"
+        ),
+        None => {}
+    }
     if auth.migrate_auth_from_v1_enabled {
         migrate(broker, &PlainAclFiles::of(settings, "migrateAuthFromV1Enabled")?.read()?.0)?;
     }
@@ -85,6 +106,29 @@ pub(crate) fn start_authorizer(
     authorizer.set_plain(rules);
     tokio::spawn(follow(files, seen, authorizer.clone()));
     Ok(authorizer)
+}
+
+/// Applies changes of `clusterKeyFile`. If the file is wrong, the old keys stay.
+async fn follow_cluster_keys(path: String, broker: Weak<Broker>) {
+    // The file may have changed since the broker has read it.
+    let mut seen = None;
+    while let Some(broker) = broker.upgrade() {
+        let (path, before) = (path.clone(), seen.take());
+        let read = tokio::task::spawn_blocking(move || {
+            let keys = read_cluster_keys(&path).map_err(|error| skua_node::with_causes(&error));
+            match &keys {
+                _ if before.as_ref() == Some(&keys) => {}
+                Ok(keys) => {
+                    broker.set_cluster_keys(keys);
+                    tracing::info!(numbers = ?keys, "the keys of the cluster are active");
+                }
+                Err(cause) => tracing::error!(cause, "the old keys of the cluster stay active"),
+            }
+            keys
+        });
+        seen = read.await.ok();
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 fn tell(rules: &PlainAcl) {

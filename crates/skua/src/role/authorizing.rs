@@ -3,17 +3,16 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use base64::Engine as _;
-use base64::prelude::BASE64_STANDARD;
 use bytes::BytesMut;
 use skua_acl::{
-    AuthorizedRequest, Authorizer, RequestOrigin, Signer, SignerAttestation, ThrottleDecision,
-    forwarded,
+    ACCESS_KEY, AttestationSigner, AuthError, AuthorizedRequest, Authorizer, RequestOrigin, Signer,
+    SignerAttestation, ThrottleDecision, forwarded,
 };
 use skua_broker::{Broker, deny, has_replica_at};
 use skua_node::JavaSlaves;
+use skua_protocol::quota::QuotaOwner;
 use skua_protocol::request::{Vouch, VouchResponse};
-use skua_protocol::service::{ConnectionId, Peer, Service, ServiceOutcome};
+use skua_protocol::service::{BoxFuture, ConnectionId, Peer, PeerError, Service, ServiceOutcome};
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, frame};
 use tokio::sync::Semaphore;
 
@@ -75,11 +74,17 @@ impl AuthorizingService {
         }
         let is_from_replica =
             forwarded::is_forwarded(&request) && has_replica_at(&self.broker, from.ip());
-        let arrival = RequestOrigin { from, to: peer.local_addr(), now, is_from_replica };
+        let certified = peer.certified_user();
+        let arrival =
+            RequestOrigin { certified, from, to: peer.local_addr(), now, is_from_replica };
         match self.authorizer.admit(&mut request, arrival) {
             Ok(visitor) => {
+                let mut of_user = None;
                 if let Some(user) = self.authorizer.user_of(&request) {
                     peer.signed_by(user);
+                    of_user = forwarded::is_forwarded(&request)
+                        .then(|| UserPeer::of(peer, user))
+                        .flatten();
                     if is_suspect {
                         self.authorizer.trials.passed(peer.id(), user);
                     }
@@ -90,7 +95,8 @@ impl AuthorizingService {
                 }
                 let client = forwarded::client(&request).unwrap_or(from);
                 let let_in = self.authorizer.let_in(&request, client.ip());
-                let outcome = self.service.clone().serve(peer, request, now);
+                let outcome =
+                    self.service.clone().serve(of_user.as_ref().unwrap_or(peer), request, now);
                 match let_in {
                     Some(let_in) => outcome.map(self.still_allowed(let_in, client)),
                     None => outcome,
@@ -98,10 +104,12 @@ impl AuthorizingService {
             }
             Err(refusal) => {
                 // Brokers and proxies bring the signatures of others.
-                if refusal.is_wrong_password() && forwarded::client(&request).is_none() {
+                let client = forwarded::client(&request);
+                if refusal.is_wrong_password() && client.is_none() {
                     self.authorizer.trials.failed(peer.id(), from.ip(), now);
                 }
-                let answer = deny(&self.authorizer, &request, from, &refusal, now);
+                let answer =
+                    deny(&self.authorizer, &request, client.unwrap_or(from), &refusal, now);
                 self.broker.record_denial(&request, from.ip(), &answer);
                 ServiceOutcome::Reply(answer)
             }
@@ -171,6 +179,51 @@ impl Service for AuthorizingService {
     }
 }
 
+/// A connection on which a replica forwards the requests of many users. Each counts for its own user.
+struct UserPeer {
+    connection: Arc<dyn Peer>,
+    user: Arc<str>,
+}
+
+impl UserPeer {
+    /// `None` if the connection counts for `user` anyway.
+    fn of(connection: &Arc<dyn Peer>, user: &str) -> Option<Arc<dyn Peer>> {
+        let is_same = matches!(connection.holder(), QuotaOwner::User(own) if *own == *user);
+        (!is_same)
+            .then(|| Arc::new(Self { connection: connection.clone(), user: user.into() }) as _)
+    }
+}
+
+impl Peer for UserPeer {
+    fn holder(&self) -> QuotaOwner {
+        QuotaOwner::User(self.user.clone())
+    }
+
+    fn id(&self) -> ConnectionId {
+        self.connection.id()
+    }
+
+    fn remote_addr(&self) -> SocketAddr {
+        self.connection.remote_addr()
+    }
+
+    fn local_addr(&self) -> SocketAddr {
+        self.connection.local_addr()
+    }
+
+    fn notify(&self, request: Command) -> bool {
+        self.connection.notify(request)
+    }
+
+    fn call(&self, request: Command, timeout_ms: u64) -> BoxFuture<Result<Command, PeerError>> {
+        self.connection.call(request, timeout_ms)
+    }
+
+    fn close(&self) {
+        self.connection.close();
+    }
+}
+
 /// Copies a request that may have to wait, so that it does not keep its whole frame in memory.
 /// Returns the copy and the number of its bytes.
 pub(super) fn without_frame(mut request: Command) -> (Command, usize) {
@@ -219,34 +272,56 @@ fn vouch(authorizer: &Authorizer, request: &Command, peer: &dyn Peer, now: Milli
     let (Ok(from), Ok(Some(came))) = (asked.from.parse(), frame::decode(&mut bytes)) else {
         return refuse("no frame of a request to look at");
     };
-    let (signer, cause) = match authorizer.identify(&came, from, now) {
+    let (user, identified) =
+        (came.fields.get(ACCESS_KEY), authorizer.identify(&came, (from, None), now));
+    let (mut signer, refusal) = match identified {
         Ok(Signer::Brokers) => ("brokers", None),
         Ok(Signer::Administrator) => ("administrator", None),
         Ok(Signer::Other) if authorizer.may_complete_deletion(&came, from) => ("owner", None),
         Ok(Signer::Other) => ("other", None),
-        Err(refusal) => {
-            if refusal.is_wrong_password() {
-                authorizer.trials.failed(peer.id(), peer.remote_addr().ip(), now);
-            }
-            let answer = deny(authorizer, &came, peer.remote_addr(), &refusal, now);
-            ("nobody", answer.remark)
-        }
+        Err(refusal) => ("nobody", Some(refusal)),
     };
-    let Some(voucher) = authorizer.voucher() else {
+    let vouchers = authorizer.vouchers();
+    if vouchers.is_empty() {
         return refuse("this broker has no innerClientAuthenticationCredentials");
+    }
+    // With a key or a proof, a stranger could try secrets without asking a server.
+    let account = authorizer.brokers().map(|account| account.access_key());
+    let is_known = |it: &&AttestationSigner| {
+        let mut keys = asked.key.iter().flat_map(|keys| keys.split(','));
+        // Everybody knows the key of an account that a certificate proves.
+        keys.any(|key| key == it.public_key()) && (it.is_secret || peer.certified_user() == account)
     };
-    // With the key or a proof, a stranger could try secrets without asking a server.
-    let key = BASE64_STANDARD.encode(voucher.public_key());
-    if !matches!(signer, "brokers" | "administrator") && asked.key.as_deref() != Some(&key) {
+    let secret = vouchers.iter().filter(|it| it.is_secret);
+    let for_new_server =
+        || secret.clone().next().filter(|_| matches!(signer, "brokers" | "administrator"));
+    let Some(voucher) = vouchers.iter().find(is_known).or_else(for_new_server) else {
         authorizer.trials.failed(peer.id(), peer.remote_addr().ip(), now);
         return refuse("this broker answers only name servers at which it has registered");
+    };
+    let mut cause = None;
+    if authorizer.only_reports() && matches!(signer, "other" | "nobody") {
+        let what = RequestCode::from_i32(came.code).map_or("UNKNOWN", RequestCode::name);
+        if authorizer.tolerate(Err(AuthError::AtNameServer(what)), user, from).is_ok() {
+            signer = "tolerated";
+        }
+    } else if let Some(refusal) = refusal {
+        if refusal.is_wrong_password() {
+            authorizer.trials.failed(peer.id(), peer.remote_addr().ip(), now);
+        }
+        // The sender of the question is not proved, so the address that it names may be a lie.
+        cause = deny(authorizer, &came, peer.remote_addr(), &refusal, now).remark;
     }
-    let (challenge, to) = (&*asked.challenge, &*asked.to);
-    let proof = voucher.sign(&SignerAttestation { challenge, to, frame: &request.body, signer });
+    let keys = Vec::from_iter(secret.map(AttestationSigner::public_key));
+    let keys = (keys.len() > 1 && voucher.is_secret).then(|| keys.join(","));
+    let (challenge, to, frame) = (&*asked.challenge, &*asked.to, &request.body[..]);
+    let proof =
+        voucher.sign(&SignerAttestation { challenge, to, frame, signer, keys: keys.as_deref() });
     Command::success().with_header(&VouchResponse {
         signer: signer.into(),
         cause,
-        key: key.into(),
-        proof: BASE64_STANDARD.encode(proof).into(),
+        key: voucher.public_key().into(),
+        keys: keys.map(Into::into),
+        proof: proof.into(),
     })
 }

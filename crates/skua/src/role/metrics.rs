@@ -15,6 +15,7 @@ use skua_node::{RaftAdmin, Readiness, RegistrationStatus};
 use skua_protocol::body::BrokerStatus;
 use skua_protocol::latency::LatencyHistogram;
 use skua_protocol::sync::lock;
+use skua_protocol::tolerated::{AccessReport, Tolerance};
 use skua_protocol::{Millis, QueueId, QueueOffset, RequestCode, ResponseCode, names};
 use skua_raft::{RaftNodeStatus, RaftRole};
 use skua_remoting::RemotingMetrics;
@@ -72,7 +73,7 @@ impl MetricsSource for BrokerMetricsSource {
         families.extend(of_largest.into_families().into_iter().chain(of_topics.into_families()));
         families.extend(self.of_clients(&metrics));
         families.extend(self.of_conditions(status));
-        families.push(of_certificate("broker", &self.tls));
+        families.extend(of_certificate("broker", &self.tls));
         families.extend(self.of_requests());
         families.extend(self.of_transactions(&metrics));
         families.extend(self.of_revivals(&metrics));
@@ -687,7 +688,8 @@ impl MetricsSource for NamesrvMetricsSource {
                     .add([("cluster", &cluster), ("broker_name", &name), ("state", state)], count);
             }
         }
-        families.extend([used, limits, refusals, brokers, of_certificate("namesrv", &self.tls)]);
+        families.extend([used, limits, refusals, brokers]);
+        families.extend(of_certificate("namesrv", &self.tls));
         families
     }
 }
@@ -697,12 +699,17 @@ fn flag(is: bool) -> &'static str {
 }
 
 /// The family is empty without a certificate from a file.
-pub(crate) fn of_certificate(server: &str, tls: &ServerTls) -> MetricFamily {
+pub(crate) fn of_certificate(server: &str, tls: &ServerTls) -> [MetricFamily; 2] {
+    let (mut report, mut plain) =
+        (AccessReport::default(), MetricFamily::of(metric::PLAIN_CONNECTIONS));
+    tls.add_to(&mut report);
+    let uses = report.uses.iter().filter(|it| it.kind == Tolerance::PlainText);
     let mut family = MetricFamily::of(metric::TLS_CERTIFICATE_END_SECONDS);
     if let Some(end) = tls.certificate_end() {
         family.add([("server", server)], end.0 / 1000);
+        plain.add([("server", server)], uses.map(|it| it.connections).sum::<usize>());
     }
-    family
+    [family, plain]
 }
 
 pub(crate) fn of_ports(ports: &MetricsByPort) -> Vec<MetricFamily> {

@@ -9,6 +9,7 @@ mod fast_port;
 mod grpc_metrics;
 mod metrics;
 pub(crate) mod namesrv;
+mod namesrv_audit;
 mod namesrv_checks;
 mod namesrv_guard;
 pub(crate) mod proxy;

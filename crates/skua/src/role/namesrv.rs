@@ -13,6 +13,7 @@ use skua_remoting::{Client, ClientOptions, Server, ServerOptions};
 use tokio::task::JoinHandle;
 
 use super::metrics::NamesrvMetricsSource;
+use super::namesrv_audit::NamesrvAudit;
 use super::namesrv_guard::{Accounts, guarded};
 use super::{listen, server_options, stop_servers};
 use crate::clock;
@@ -48,6 +49,7 @@ impl NameServer {
         let to_brokers = ClientOptions { hook: None, ..tls.signed_calls() };
         let to_brokers = Client::new(to_brokers);
         let accounts = Accounts::of(&settings)?;
+        let audit = Arc::new(NamesrvAudit::new(&settings, tls.server.clone()));
         let namesrv = Arc::new(Namesrv::new(NamesrvOptions {
             settings,
             budget: MemoryLimits::get().budget,
@@ -56,7 +58,7 @@ impl NameServer {
             now: clock::now(),
         })?);
         let serves = |code: RequestCode| code.server() == request_code::ServerKind::NameServer;
-        let service = guarded(namesrv.clone(), serves, accounts, to_brokers)?;
+        let service = guarded(namesrv.clone(), serves, accounts, to_brokers, Some(audit));
         let recorder = namesrv.clone();
         let refusals = RefusalRecorder::new(move |it| recorder.record_refusal(it, clock::now()));
         let options = ServerOptions { refusals, ..options };

@@ -6,14 +6,15 @@
 //! then on it asks that broker about the signature of each change.
 //!
 //! A broker signs its answer with the key pair of the brokers' account ([`skua_acl::AttestationSigner`]). The name
-//! server accepts only this key: the key of its own account, or else the first that it has seen.
+//! server accepts only the keys of its own account, or else those that it has seen first and their successors.
 //!
 //! Everybody can send changes. So whoever brings wrong signatures waits for the next check, as at a broker
 //! ([`AuthThrottle`]), and [`AuthCheckLimiter`] shares the questions to brokers.
 
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use base64::Engine as _;
@@ -21,22 +22,27 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::{Bytes, BytesMut};
 use skua_acl::binding::BINDING_FIELD;
 use skua_acl::{
-    ACCESS_KEY, AuthCheckKind, AuthThrottle, Authorizer, AuthorizerOptions, DenialCounts, Signer,
-    SignerAttestation, ThrottleDecision,
+    ACCESS_KEY, AttestationSigner, AuthCheckKind, AuthError, AuthThrottle, Authorizer,
+    AuthorizerOptions, Credentials, DenialCounts, Signer, SignerAttestation, ThrottleDecision,
+    signer_name,
 };
 use skua_broker::{broker_account_is_admin, configured_users, inner_credentials};
 use skua_config::Settings;
 use skua_namesrv::PendingRegistrations;
+use skua_protocol::body::AuditEntry;
+use skua_protocol::names::{MESSAGE_GROUP_QUEUES_FIELD, ONLY_KNOWN_QUEUES};
 use skua_protocol::permission::RequiredPermission;
 use skua_protocol::request::{RegisterBroker, Vouch, VouchResponse};
 use skua_protocol::request_code::RequestEffect;
 use skua_protocol::service::{ConnectionId, Peer, Service, ServiceOutcome};
 use skua_protocol::sync::lock;
-use skua_protocol::{Command, Millis, RequestCode, ResponseCode, frame};
+use skua_protocol::tolerated::AccessReport;
+use skua_protocol::{Command, Millis, RequestCode, ResponseCode, frame, json};
 use skua_remoting::{CallError, Client};
 use tokio::net::lookup_host;
 
 use super::authorizing::answer_of;
+use super::namesrv_audit::NamesrvAudit;
 use super::namesrv_checks::{AuthCheckLimiter, SenderKey};
 use crate::clock;
 use crate::memory::MemoryLimits;
@@ -44,6 +50,10 @@ use crate::security::nonce;
 
 /// How long a broker may take to answer.
 const RPC_TIMEOUT_MS: u64 = 2_000;
+/// How long a proxy's question for a route waits for the check of its account. It gives up after a second.
+const PROXY_CHECK_TIMEOUT: Duration = Duration::from_millis(500);
+/// Refusals share a write of the audit log for this time.
+const AUDIT_INTERVAL: Duration = Duration::from_secs(2);
 /// Questions to a new broker that is late, before it is listed without an answer.
 const NEW_BROKER_ATTEMPTS: usize = 3;
 /// Maximum number of brokers that are asked. Several are asked in turn, because each has its own users.
@@ -88,33 +98,55 @@ impl Accounts {
     }
 }
 
-/// Returns `service` itself if everybody may change everything. `serves` names the requests of the
-/// service, which is a name server or a controller.
+/// `serves` names the requests of the service, which is a name server or a controller. Only a name server
+/// has an audit log.
 pub(crate) fn guarded(
     service: Arc<dyn Service>,
     serves: fn(RequestCode) -> bool,
     accounts: Accounts,
     client: Client,
-) -> anyhow::Result<Arc<dyn Service>> {
-    let accounts = match accounts {
-        Accounts::Open => return Ok(service),
-        Accounts::NotConfigured => None,
-        Accounts::Known(authorizer) => Some(authorizer),
+    audit: Option<Arc<NamesrvAudit>>,
+) -> Arc<dyn Service> {
+    let (is_open, accounts) = match accounts {
+        Accounts::Open if audit.is_none() => return service,
+        Accounts::Open => (true, None),
+        Accounts::NotConfigured => (false, None),
+        Accounts::Known(authorizer) => (false, Some(authorizer)),
     };
-    Ok(Arc::new(NamesrvAuthorizer {
+    let guard = Arc::new(NamesrvAuthorizer {
         service,
         serves,
+        is_open,
         accounts,
         client,
+        audit,
         brokers: Mutex::default(),
         checks: AuthCheckLimiter::new(MemoryLimits::get().budget),
         trials: AuthThrottle::default(),
         denials: DenialCounts::default(),
         waiting: Mutex::default(),
-    }))
+        proxies: Mutex::default(),
+    });
+    tokio::spawn(save_refusals(Arc::downgrade(&guard)));
+    guard
+}
+
+async fn save_refusals(guard: Weak<NamesrvAuthorizer>) {
+    while let Some(guard) = guard.upgrade() {
+        let Some(audit) = guard.audit.clone() else { return };
+        let save = move || audit.save_refusals(&guard.denials, clock::now());
+        let _ = tokio::task::spawn_blocking(save).await;
+        tokio::time::sleep(AUDIT_INTERVAL).await;
+    }
 }
 
 struct NamesrvAuthorizer {
+    /// Everybody may change everything.
+    is_open: bool,
+    audit: Option<Arc<NamesrvAudit>>,
+    /// The connections that have asked for the queues of message groups, and whether they have shown the
+    /// brokers' account.
+    proxies: Mutex<HashMap<ConnectionId, bool>>,
     service: Arc<dyn Service>,
     serves: fn(RequestCode) -> bool,
     accounts: Option<Box<Authorizer>>,
@@ -130,8 +162,8 @@ struct NamesrvAuthorizer {
 
 #[derive(Default)]
 struct TrustedBrokers {
-    /// The public key of the brokers' account. Once there is one, brokers check every change.
-    key: Option<Vec<u8>>,
+    /// The public keys of the brokers' account. Once there is one, brokers check every change.
+    keys: Vec<String>,
     /// The addresses of brokers that have this account.
     vouchers: Vec<String>,
     /// Brokers of RocketMQ whose signature was confirmed, by the sender's address and the registered
@@ -175,9 +207,17 @@ impl From<String> for NamesrvAuthError {
     }
 }
 
+impl From<&AuthError> for NamesrvAuthError {
+    fn from(refusal: &AuthError) -> Self {
+        Self { why: refusal.to_string(), is_foreign_peer: refusal.is_wrong_password() }
+    }
+}
+
 /// A broker's answer about a signature.
 enum SignatureVerdict {
     Allowed,
+    /// The broker would refuse the sender, but its access control only reports.
+    Tolerated,
     Refused(NamesrvAuthError),
     /// The broker did not answer in time. It may be busy.
     Timeout,
@@ -187,7 +227,9 @@ enum SignatureVerdict {
 
 fn is_from_brokers(code: RequestCode, request: &Command) -> bool {
     let is_skuas = || request.fields.get("namespace") == Some(skua_protocol::names::SKUA_NAMESPACE);
-    code.is_from_brokers() || code == RequestCode::PutKvConfig && is_skuas()
+    code.is_from_brokers()
+        || code == RequestCode::PutKvConfig && is_skuas()
+        || code == RequestCode::GetRouteInfoByTopic
 }
 
 fn may(signer: Signer, is_from_brokers: bool) -> bool {
@@ -240,23 +282,86 @@ impl Service for NamesrvAuthorizer {
         now: Millis,
     ) -> ServiceOutcome {
         let code = RequestCode::from_i32(request.code);
+        if code == Some(RequestCode::GetRouteInfoByTopic)
+            && request.fields.get(MESSAGE_GROUP_QUEUES_FIELD).is_some()
+        {
+            let needs_check = request.fields.get(BINDING_FIELD).is_some()
+                && self.checks_senders()
+                && !lock(&self.proxies).contains_key(&peer.id());
+            if needs_check {
+                return self.in_turn(peer, request, now, Self::check_proxy);
+            }
+            return self.route_for_proxy(peer, request, now);
+        }
         let is_guarded = |code: &RequestCode| {
-            (self.serves)(*code)
-                && (code.effect() == RequestEffect::Changes
-                    || matches!(code.right(), RequiredPermission::Cluster(_)))
+            let is_own = matches!(code, RequestCode::GetChanges | RequestCode::GetAccessReport);
+            is_own && self.audit.is_some()
+                || (self.serves)(*code)
+                    && (code.effect() == RequestEffect::Changes
+                        || matches!(code.right(), RequiredPermission::Cluster(_)))
         };
         let Some(code) = code.filter(is_guarded) else {
             return self.service.clone().serve(peer, request, now);
         };
+        if self.is_open {
+            return self.serve_allowed(peer, code, request, false, now);
+        }
+        self.in_turn(peer, request, now, move |guard, peer, request, now| {
+            guard.change(peer, code, request, now)
+        })
+    }
+
+    fn round_ended(&self) {
+        self.service.round_ended();
+    }
+
+    fn closed(&self, peer: ConnectionId, now: Millis) {
+        lock(&self.waiting).closed(peer);
+        lock(&self.proxies).remove(&peer);
+        self.trials.closed(peer);
+        self.service.closed(peer, now);
+    }
+}
+
+impl NamesrvAuthorizer {
+    /// Whether a broker checks the signatures that this server cannot check.
+    fn has_attesting_brokers(&self) -> bool {
+        !lock(&self.brokers).keys.is_empty()
+    }
+
+    fn checks_senders(&self) -> bool {
+        self.accounts.is_some() || self.has_attesting_brokers()
+    }
+
+    fn identify(
+        &self,
+        peer: &dyn Peer,
+        request: &Command,
+        now: Millis,
+    ) -> Option<Result<Signer, AuthError>> {
+        let sender = (peer.remote_addr().ip(), peer.certified_user());
+        self.accounts.as_ref().map(|authorizer| authorizer.identify(request, sender, now))
+    }
+
+    /// Lets a request wait if its address has brought wrong signatures, and then gives it to `check`.
+    fn in_turn(
+        self: Arc<Self>,
+        peer: &Arc<dyn Peer>,
+        request: Command,
+        now: Millis,
+        check: impl FnOnce(Arc<Self>, &Arc<dyn Peer>, Command, Millis) -> ServiceOutcome
+        + Send
+        + 'static,
+    ) -> ServiceOutcome {
         let (request, len) = super::authorizing::without_frame(request);
         match self.trials.turn(peer.id(), peer.remote_addr().ip(), len, now) {
-            ThrottleDecision::Now => self.change(peer, code, request, now),
+            ThrottleDecision::Now => check(self, peer, request, now),
             ThrottleDecision::After(wait) => {
                 let peer = peer.clone();
                 ServiceOutcome::Later(Box::pin(async move {
                     tokio::time::sleep(wait.time()).await;
                     drop(wait);
-                    answer_of(self.change(&peer, code, request, clock::now())).await
+                    answer_of(check(self, &peer, request, clock::now())).await
                 }))
             }
             ThrottleDecision::Never => {
@@ -267,18 +372,109 @@ impl Service for NamesrvAuthorizer {
         }
     }
 
-    fn round_ended(&self) {
-        self.service.round_ended();
+    /// A question for the queues of message groups makes the name server keep them. So only servers of the
+    /// cluster may ask in this way, and others get the queues that are kept already.
+    fn route_for_proxy(
+        &self,
+        peer: &Arc<dyn Peer>,
+        mut request: Command,
+        now: Millis,
+    ) -> ServiceOutcome {
+        if self.checks_senders() && lock(&self.proxies).get(&peer.id()) != Some(&true) {
+            while request.fields.remove(MESSAGE_GROUP_QUEUES_FIELD).is_some() {}
+            request.fields.push(MESSAGE_GROUP_QUEUES_FIELD, ONLY_KNOWN_QUEUES);
+        }
+        self.service.clone().serve(peer, request, now)
     }
 
-    fn closed(&self, peer: ConnectionId, now: Millis) {
-        lock(&self.waiting).closed(peer);
-        self.trials.closed(peer);
-        self.service.closed(peer, now);
+    /// Finds out once for a connection whether it is a proxy's, and answers its question for a route.
+    fn check_proxy(
+        self: Arc<Self>,
+        peer: &Arc<dyn Peer>,
+        request: Command,
+        now: Millis,
+    ) -> ServiceOutcome {
+        const CODE: RequestCode = RequestCode::GetRouteInfoByTopic;
+        let (id, from) = (peer.id(), peer.remote_addr().ip());
+        if let Some(own) = self.identify(&**peer, &request, now) {
+            if let Err(refusal) = &own {
+                self.note_refusal(CODE, &request, &**peer, &refusal.into(), now);
+            }
+            lock(&self.proxies).insert(id, own.is_ok_and(|signer| may(signer, true)));
+            return self.route_for_proxy(peer, request, now);
+        }
+        lock(&self.proxies).insert(id, false);
+        let change = MutatingRequest::of(CODE, &request, from);
+        let (guard, sender, question) = (self.clone(), peer.clone(), request.clone());
+        let checked = tokio::spawn(async move {
+            match guard.decide(&change, String::new().into(), now).await {
+                Ok(_) => _ = lock(&guard.proxies).entry(id).and_modify(|it| *it = true),
+                Err(refused) if refused.is_foreign_peer => {
+                    guard.note_refusal(CODE, &question, &*sender, &refused, clock::now());
+                    if !lock(&guard.proxies).contains_key(&id) {
+                        guard.trials.closed(id);
+                    }
+                }
+                // No broker may have answered, so the next question is checked again.
+                Err(_) => _ = lock(&guard.proxies).remove(&id),
+            }
+        });
+        let peer = peer.clone();
+        ServiceOutcome::Later(Box::pin(async move {
+            let _ = tokio::time::timeout(PROXY_CHECK_TIMEOUT, checked).await;
+            answer_of(self.route_for_proxy(&peer, request, now)).await
+        }))
     }
-}
 
-impl NamesrvAuthorizer {
+    /// Serves a request that its sender may send. `is_checked`: the sender is proved.
+    fn serve_allowed(
+        self: &Arc<Self>,
+        peer: &Arc<dyn Peer>,
+        code: RequestCode,
+        request: Command,
+        is_checked: bool,
+        now: Millis,
+    ) -> ServiceOutcome {
+        let Some(audit) = self.audit.clone() else {
+            return self.service.clone().serve(peer, request, now);
+        };
+        if code == RequestCode::GetChanges {
+            let guard = self.clone();
+            return ServiceOutcome::Blocking(Box::new(move || {
+                audit.save_refusals(&guard.denials, now);
+                ServiceOutcome::Reply(audit.newest(&request))
+            }));
+        }
+        if code == RequestCode::GetAccessReport {
+            let mut report = AccessReport::default();
+            self.accounts.iter().for_each(|authorizer| authorizer.add_to(&mut report, now));
+            report.access_control = if self.checks_senders() { "on" } else { "off" }.to_owned();
+            audit.tls.add_to(&mut report);
+            return ServiceOutcome::Reply(Command::success().with_body(json::to_vec(&report)));
+        }
+        let Some(entry) = NamesrvAudit::entry(code, &request) else {
+            return self.service.clone().serve(peer, request, now);
+        };
+        let user = request.fields.get(ACCESS_KEY).or(peer.certified_user()).filter(|_| is_checked);
+        let user = user.map(|user| signer_name(user, &request)).unwrap_or_default();
+        let entry =
+            AuditEntry { time: now.0, user, address: peer.remote_addr().to_string(), ..entry };
+        let outcome = self.service.clone().serve(peer, request, now);
+        // The task goes on if the sender hangs up.
+        let done = tokio::spawn(async move {
+            let answer = answer_of(outcome).await;
+            if answer.code == ResponseCode::Success as i32 {
+                let _ = tokio::task::spawn_blocking(move || audit.save(entry)).await;
+            }
+            answer
+        });
+        ServiceOutcome::Later(Box::pin(async {
+            done.await.unwrap_or_else(|error| {
+                Command::error(ResponseCode::SystemError, error.to_string())
+            })
+        }))
+    }
+
     /// Serves a request that changes something, if its sender may do that.
     fn change(
         self: Arc<Self>,
@@ -288,28 +484,25 @@ impl NamesrvAuthorizer {
         now: Millis,
     ) -> ServiceOutcome {
         let from = peer.remote_addr().ip();
-        let own = self.accounts.as_ref().map(|authorizer| authorizer.identify(&request, from, now));
+        let own = self.identify(&**peer, &request, now);
         let is_known =
             matches!(own, Some(Ok(signer)) if may(signer, is_from_brokers(code, &request)));
-        let is_guarded = lock(&self.brokers).key.is_some();
+        let is_guarded = self.has_attesting_brokers();
         if is_known || self.accounts.is_none() && !is_guarded {
             let change = MutatingRequest::of(code, &request, from);
             if !is_known && self.is_new_broker(&change) {
                 return self.register_after_asking(peer.clone(), change, request, now);
             }
             self.learn_voucher(change);
-            return self.service.clone().serve(peer, request, now);
+            return self.serve_allowed(peer, code, request, is_known, now);
         }
         let refused = match own {
-            Some(Err(refusal)) => NamesrvAuthError {
-                why: refusal.to_string(),
-                is_foreign_peer: refusal.is_wrong_password(),
-            },
+            Some(Err(refusal)) => (&refusal).into(),
             _ => "the account in the signature has no right to do this".to_owned().into(),
         };
         // Brokers can know more administrators than this server, but only one account of brokers.
         if !is_guarded || self.accounts.is_some() && code.is_from_brokers() {
-            return ServiceOutcome::Reply(self.refuse(code, &**peer, &refused, now));
+            return ServiceOutcome::Reply(self.refuse(code, &request, &**peer, &refused, now));
         }
         let change = MutatingRequest::of(code, &request, from);
         lock(&self.waiting).begin(peer.id());
@@ -318,26 +511,56 @@ impl NamesrvAuthorizer {
             let decided = self.decide(&change, refused, now).await;
             let is_there = lock(&self.waiting).end(peer.id());
             match decided {
-                Err(refused) => self.refuse(code, &*peer, &refused, clock::now()),
                 // The connection has ended, so nobody waits for the answer.
-                Ok(()) if !is_there => Command::success(),
-                Ok(()) => answer_of(self.service.clone().serve(&peer, request, now)).await,
+                Ok(_) if !is_there => Command::success(),
+                Ok(is_proved) => {
+                    answer_of(self.serve_allowed(&peer, code, request, is_proved, now)).await
+                }
+                Err(refused) => {
+                    let answer = self.refuse(code, &request, &*peer, &refused, clock::now());
+                    if !is_there {
+                        self.trials.closed(peer.id());
+                    }
+                    answer
+                }
             }
         }))
+    }
+
+    /// Writes a refusal into the audit log, and slows down who tries passwords. Returns the reason.
+    fn note_refusal(
+        &self,
+        code: RequestCode,
+        request: &Command,
+        peer: &dyn Peer,
+        refused: &NamesrvAuthError,
+        now: Millis,
+    ) -> String {
+        let from = peer.remote_addr().ip();
+        if refused.is_foreign_peer {
+            self.trials.failed(peer.id(), from, now);
+        }
+        let why: String = refused.why.chars().take(256).collect();
+        self.denials.audit(
+            peer.remote_addr(),
+            request.fields.get(ACCESS_KEY),
+            code.name(),
+            &why,
+            now,
+        );
+        why
     }
 
     fn refuse(
         &self,
         code: RequestCode,
+        request: &Command,
         peer: &dyn Peer,
         refused: &NamesrvAuthError,
         now: Millis,
     ) -> Command {
         let from = peer.remote_addr().ip();
-        if refused.is_foreign_peer {
-            self.trials.failed(peer.id(), from, now);
-        }
-        let mut why: String = refused.why.chars().take(256).collect();
+        let mut why = self.note_refusal(code, request, peer, refused, now);
         if code.is_from_brokers() {
             why += " (brokers need the innerClientAuthenticationCredentials of the cluster, or \
                     authenticationEnabled=false in this server's file)";
@@ -368,7 +591,9 @@ impl NamesrvAuthorizer {
             let is_confirmed = self.ask_new_broker(&change, now).await;
             let is_there = lock(&self.waiting).end(peer.id());
             let outcome = match is_confirmed {
-                Err(refused) => return self.refuse(change.code, &*peer, &refused, clock::now()),
+                Err(refused) => {
+                    return self.refuse(change.code, &request, &*peer, &refused, clock::now());
+                }
                 Ok(_) if !is_there => return Command::success(),
                 Ok(true) => self.service.clone().serve(&peer, request, clock::now()),
                 // Another broker may check signatures by now.
@@ -393,14 +618,16 @@ impl NamesrvAuthorizer {
                     return Ok(true);
                 }
                 SignatureVerdict::Timeout => {}
-                SignatureVerdict::Refused(_) | SignatureVerdict::NoAnswer => break,
+                SignatureVerdict::Tolerated
+                | SignatureVerdict::Refused(_)
+                | SignatureVerdict::NoAnswer => break,
             }
         }
         let mut brokers = lock(&self.brokers);
         if brokers.unconfirmed.len() >= REGISTERED_BROKERS_MAX {
             brokers.unconfirmed.clear();
         }
-        if brokers.unconfirmed.insert(addr.to_owned()) && brokers.key.is_none() {
+        if brokers.unconfirmed.insert(addr.to_owned()) && brokers.keys.is_empty() {
             tracing::warn!(
                 broker = addr,
                 "everybody can change this name server, because the broker has no access control \
@@ -417,6 +644,16 @@ impl NamesrvAuthorizer {
         let Some(addr) = change.possible_voucher().map(str::to_owned) else { return };
         if lock(&self.brokers).vouchers.contains(&addr) {
             return;
+        }
+        // A broker cannot check a registration that a certificate has proved.
+        if self
+            .accounts
+            .as_ref()
+            .and_then(|it| it.brokers())
+            .is_some_and(Credentials::is_by_certificate)
+        {
+            lock(&self.brokers).keys = self.own_keys();
+            return self.trust(&change);
         }
         let guard = self.clone();
         tokio::spawn(async move {
@@ -454,12 +691,13 @@ impl NamesrvAuthorizer {
     }
 
     /// Decides about a change when its turn comes. `refused` is the reason if no broker has another.
+    /// Returns false if the sender is only tolerated.
     async fn decide(
         &self,
         change: &MutatingRequest,
         refused: NamesrvAuthError,
         now: Millis,
-    ) -> Result<(), NamesrvAuthError> {
+    ) -> Result<bool, NamesrvAuthError> {
         let _turn = self.checks.turn(&change.sender, change.frame.len(), now).await?;
         // A broker that cannot read the question would look as if it were gone.
         let len = change.frame.len();
@@ -483,15 +721,16 @@ impl NamesrvAuthorizer {
         &self,
         change: &MutatingRequest,
         mut refused: NamesrvAuthError,
-    ) -> Result<(), NamesrvAuthError> {
+    ) -> Result<bool, NamesrvAuthError> {
         let vouchers = lock(&self.brokers).vouchers.clone();
         let mut answered = false;
         for addr in vouchers {
             match self.ask(&addr, change).await {
                 SignatureVerdict::Allowed => {
                     self.trust(change);
-                    return Ok(());
+                    return Ok(true);
                 }
+                SignatureVerdict::Tolerated => return Ok(false),
                 SignatureVerdict::Refused(cause) => (answered, refused) = (true, cause),
                 SignatureVerdict::Timeout => {
                     // Others are asked first from now on.
@@ -510,43 +749,60 @@ impl NamesrvAuthorizer {
         };
         if change.is_bound && matches!(self.ask(addr, change).await, SignatureVerdict::Allowed) {
             self.trust(change);
-            return Ok(());
+            return Ok(true);
         }
         let known = lock(&self.brokers).registered.get(&(change.sender.0, addr.clone())).cloned();
         if known.is_some_and(|known| known == *identity) {
-            Ok(())
+            Ok(true)
         } else {
             Err("no known broker confirms the signature".to_owned().into())
         }
     }
 
-    /// Whether it is the public key of the brokers' account.
-    fn is_of_brokers(&self, key: Vec<u8>) -> bool {
-        let own = self.accounts.as_ref().and_then(|authorizer| authorizer.voucher());
-        if own.is_some_and(|own| own.public_key() != key) {
+    fn own_keys(&self) -> Vec<String> {
+        self.accounts
+            .iter()
+            .flat_map(|it| it.vouchers())
+            .map(AttestationSigner::public_key)
+            .collect()
+    }
+
+    /// Whether `key` is a public key of the brokers' account. Without an account, this server then accepts
+    /// the keys that the broker has now.
+    fn is_of_brokers(&self, key: &str, keys: Option<&str>) -> bool {
+        let own = self.own_keys();
+        let known = &mut lock(&self.brokers).keys;
+        let accepted = if own.is_empty() { &*known } else { &own };
+        if !accepted.is_empty() && !accepted.iter().any(|it| it == key) {
             return false;
         }
-        *lock(&self.brokers).key.get_or_insert_with(|| key.clone()) == key
+        let of_broker = || keys.unwrap_or(key).split(',').take(2).map(str::to_owned).collect();
+        *known = if own.is_empty() { of_broker() } else { own };
+        true
     }
 
     async fn ask(&self, addr: &str, change: &MutatingRequest) -> SignatureVerdict {
         // A stranger may have chosen any other address.
-        let key = {
+        let keys = {
             let brokers = lock(&self.brokers);
-            brokers.key.clone().filter(|_| brokers.vouchers.iter().any(|known| known == addr))
+            brokers.vouchers.iter().any(|known| known == addr).then(|| brokers.keys.join(","))
         };
-        let addr = lookup_host(addr).await.ok().and_then(|mut found| found.next());
-        let (Some(addr), Ok(nonce)) = (addr, nonce()) else { return SignatureVerdict::NoAnswer };
-        let (to, challenge) = (addr.to_string(), BASE64_STANDARD.encode(nonce));
+        let found = lookup_host(addr).await.ok().and_then(|mut found| found.next());
+        let (Some(found), Ok(nonce)) = (found, nonce()) else { return SignatureVerdict::NoAnswer };
+        let (to, challenge) = (found.to_string(), BASE64_STANDARD.encode(nonce));
+        // A certificate has the broker's name, and not its present address.
+        let dialed = if self.client.uses_tls() { addr } else { &to };
         let asked = Vouch {
             from: change.sender.0.to_string().into(),
             challenge: challenge.as_str().into(),
             to: to.as_str().into(),
-            key: key.map(|key| BASE64_STANDARD.encode(key).into()),
+            key: keys.map(Into::into),
         };
-        let told =
-            self.client.request_with_body(&to, &asked, change.frame.clone(), RPC_TIMEOUT_MS).await;
-        let VouchResponse { signer, cause, key, proof } = match told {
+        let told = self
+            .client
+            .request_with_body(dialed, &asked, change.frame.clone(), RPC_TIMEOUT_MS)
+            .await;
+        let VouchResponse { signer, cause, key, keys, proof } = match told {
             Ok((told, _)) => told,
             Err(CallError::Timeout { .. } | CallError::Full { .. } | CallError::Closed { .. }) => {
                 return SignatureVerdict::Timeout;
@@ -565,16 +821,16 @@ impl NamesrvAuthorizer {
             to: &to,
             frame: &change.frame,
             signer: &signer,
+            keys: keys.as_deref(),
         };
-        let decode = |text: &str| BASE64_STANDARD.decode(text).unwrap_or_default();
-        let key = decode(&key);
-        if !said.holds(&key, &decode(&proof)) || !self.is_of_brokers(key) {
+        if !said.holds(&key, &proof) || !self.is_of_brokers(&key, said.keys) {
             return SignatureVerdict::NoAnswer;
         }
         let (signer, is_foreign_peer) = match &*signer {
             "brokers" => (Signer::Brokers, false),
             "administrator" => (Signer::Administrator, false),
             "owner" => return SignatureVerdict::Allowed,
+            "tolerated" => return SignatureVerdict::Tolerated,
             "other" => (Signer::Other, false),
             _ => (Signer::Other, true),
         };

@@ -49,6 +49,6 @@ impl MetricsSource for ProxyMetricsSource {
     }
 
     fn metrics(&self) -> Vec<MetricFamily> {
-        self.port.metrics().into_iter().chain([of_certificate("proxy", &self.tls)]).collect()
+        self.port.metrics().into_iter().chain(of_certificate("proxy", &self.tls)).collect()
     }
 }

@@ -323,7 +323,7 @@ fn the_console_the_command_line_and_the_doctor_agree() {
     // The scrapes alone keep the findings fresh.
     let series =
         r#"skua_finding{level="warning",code="group-without-consumer",subject="billing"} 1"#;
-    let (started, scrape) = (Instant::now(), "GET /metrics HTTP/1.0\r\nHost: any.name\r\n\r\n");
+    let (started, scrape) = (Instant::now(), "GET /metrics HTTP/1.0\r\nHost: localhost\r\n\r\n");
     while let (_, _, page) = http(place.console, scrape).expect("an answer")
         && !(page.contains(series) && page.contains("skua_survey_success 1"))
     {
@@ -416,4 +416,61 @@ fn accounts_of_acl_1_are_checked() {
     assert_eq!(place.post("topic", OWN, &new).0, 401);
     assert_eq!(post(wrong), 401);
     assert_eq!(post(right), 200);
+}
+
+#[test]
+fn behind_a_trusted_proxy_a_visitor_has_the_rights_of_the_user_in_the_header() {
+    let place = ConsoleScene::start(
+        r#"authenticationEnabled=true
+authorizationEnabled=true
+initAuthenticationUser={"username":"admin","password":"pw"}
+innerClientAuthenticationCredentials={"accessKey":"inner","secretKey":"inner-pw"}"#,
+    );
+    let tool = |line: &str| {
+        let mut command = skua();
+        command.env("SKUA_ACCESS_KEY", "admin").env("SKUA_SECRET_KEY", "pw");
+        command.env("NAMESRV_ADDR", &place.namesrv).args(line.split(' '));
+        command
+    };
+    place.wait(Some("YWRtaW46cHc="));
+    for line in [
+        "mqadmin createUser -c DefaultCluster -u ann@example.org -p never-used",
+        "user allow ann@example.org get,list,create -t ann-* --resource Cluster:DefaultCluster",
+    ] {
+        assert!(tool(line).status().expect("it runs").success(), "{line}");
+    }
+    let [trusting, other] = ports();
+    let _consoles = [(trusting, "127.0.0.0/8"), (other, "192.0.2.1")].map(|(port, proxy)| {
+        let mut command =
+            tool(&format!("console --listen 127.0.0.1:{port} --trusted-proxy {proxy}"));
+        Server(command.stdout(Stdio::null()).spawn().expect("it runs"))
+    });
+    let create = |port, users: &[&str], topic: &str| {
+        let users = String::from_iter(users.iter().map(|it| format!("X-Forwarded-User: {it}\r\n")));
+        let body = json!({ "name": topic, "cluster": "DefaultCluster", "queues": 1, "perm": 6 })
+            .to_string();
+        let request = format!(
+            "POST /api/topic HTTP/1.0\r\n{OWN}{users}Content-Type: application/json\r\n\
+             Content-Length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        let (status, _, text) =
+            skua_interop::wait_until("the console", PATIENCE, || http(port, &request));
+        (status, text)
+    };
+    let ann = "ann@example.org";
+    let (status, text) = create(trusting, &[ann], "ann-own");
+    assert_eq!(status, 200, "{text}");
+    for (port, users, reason) in [
+        (trusting, &[ann][..], "no permission"),
+        (trusting, &["eve"], "does not exist"),
+        (trusting, &[], "one header"),
+        (trusting, &["admin", ann], "one header"),
+        (other, &["admin"], "--trusted-proxy"),
+    ] {
+        let (status, text) = create(port, users, "foreign");
+        assert!(status == 403 && text.contains(reason), "{users:?}: {status} {text}");
+    }
+    let changes = String::from_utf8(tool("changes").output().expect("it runs").stdout);
+    assert!(changes.expect("text").contains("ann@example.org (by admin)"));
 }

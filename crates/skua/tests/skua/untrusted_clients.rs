@@ -99,9 +99,11 @@ fn clients_without_an_account_get_nothing_and_replication_works() {
             "listenPort={namesrv}\nbindAddress=127.0.0.1\nhttpPort=-1\nkvConfigPath={home}/n/kv.json\n"
         ),
     );
+    let keys = crate::common::scene();
+    let key = keys.cluster_key_file().display().to_string();
     let broker = |folder: &str, port: u16, ha: u16, role: &str| {
         let conf = format!(
-            "{ACCESS}{role}\nlistenPort={port}\nhaListenPort={ha}\nhttpPort=-1\nbrokerName=b\n\
+            "{ACCESS}clusterKeyFile={key}\n{role}\nlistenPort={port}\nhaListenPort={ha}\nhttpPort=-1\nbrokerName=b\n\
              bindAddress=127.0.0.1\nbrokerIP1=127.0.0.1\nbrokerIP2=127.0.0.1\n\
              namesrvAddr=127.0.0.1:{namesrv}\nmappedFileSizeCommitLog=16777216\n\
              storePathRootDir={home}/{folder}/store\n"

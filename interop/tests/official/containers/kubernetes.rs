@@ -374,6 +374,7 @@ fn a_secured_cluster_with_controllers_serves_clients_inside_and_outside() {
            -CA ca.crt -CAkey ca.key -addext basicConstraints=CA:FALSE
          kubectl -n secured create secret generic tls --from-file=ca.crt,tls.crt,tls.key
          kubectl -n secured create secret generic passwords --from-literal=ann=of-ann \
+           --from-literal=clusterKeys=\"1 $(openssl rand -base64 32)\" \
            --from-literal=adminPassword=of-admin --from-literal='brokerPassword=with \"quotes\"'",
         release.scene.path().display()
     ));

@@ -34,6 +34,7 @@ haTlsEnable: true
 {{- if $values.auth.secretName }}
 authenticationEnabled: true
 authorizationEnabled: true
+clusterKeyFile: /etc/skua-keys/clusterKeys
 # Super users can read passwords, as in RocketMQ, because a new group gets its users that way.
 showPasswords: true
 {{ include "skua.accounts" .root }}

@@ -23,6 +23,7 @@ tls.server.keyPath=/etc/skua-tls/tls.key
 tls.server.certPath=/etc/skua-tls/tls.crt
 tls.enable=true
 tls.client.authServer=true
+tls.client.serverName={{ .Values.tls.serverName }}
 tls.client.trustCertPath=/etc/skua-tls/ca.crt
 {{ end -}}
 {{- end -}}
@@ -149,6 +150,9 @@ containers:
       {{- if .config }}
       - { name: config, mountPath: /etc/skua }
       {{- end }}
+      {{- if and $values.auth.secretName (has "keys" .accounts) }}
+      - { name: keys, mountPath: /etc/skua-keys }
+      {{- end }}
       {{- if $values.tls.secretName }}
       - { name: tls-config, mountPath: /etc/rocketmq }
       - { name: tls, mountPath: /etc/skua-tls }
@@ -157,6 +161,12 @@ volumes:
   - { name: tmp, emptyDir: {} }
   {{- if .config }}
   - { name: config, configMap: { name: {{ $name }}-{{ .part }} } }
+  {{- end }}
+  {{- if and $values.auth.secretName (has "keys" .accounts) }}
+  - name: keys
+    secret:
+      secretName: {{ quote $values.auth.secretName }}
+      items: [{ key: clusterKeys, path: clusterKeys }]
   {{- end }}
   {{- if $values.tls.secretName }}
   - name: tls-config
@@ -220,7 +230,7 @@ spec:
       annotations:
         checksum/config: {{ list .config (include "skua.tlsProperties" $root) | toJson | sha256sum }}
         prometheus.io/scrape: "true"
-        prometheus.io/port: {{ .ports.http | default .ports.console | quote }}
+        prometheus.io/port: {{ quote .ports.http }}
         {{- with $values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec: {{- include "skua.pod" . | nindent 6 }}
 {{- if and $values.disruptionBudgets (gt (int .replicas) 1) }}

@@ -2,7 +2,7 @@
 {{- $account := $values.broker.serviceAccount | default dict -}}
 {{- $hasAccount := or $account.create $account.annotations (eq $values.external.type "LoadBalancer") -}}
 {{- range $number, $part := splitList " " (include "skua.groups" .) }}
-{{- $server := dict "root" $ "part" $part "number" $number "kind" "broker" "replicas" $members "accounts" (list "admin" "broker") -}}
+{{- $server := dict "root" $ "part" $part "number" $number "kind" "broker" "replicas" $members "accounts" (list "admin" "broker" "keys") -}}
 {{- $server = merge $server (pick $values.broker "storage" "resources" "envSecretName") -}}
 {{- if $hasAccount }}{{ $_ := set $server "serviceAccountName" (printf "%s-broker" (include "skua.name" $)) }}{{ end -}}
 {{- $keys := include "skua.brokerKeys" $server | fromYaml -}}

@@ -12,7 +12,6 @@ spec:
     matchLabels: {{ omit (include "skua.selector" (list . "any") | fromYaml) "app.kubernetes.io/component" | toJson }}
   podMetricsEndpoints:
     - { port: http, interval: 15s }
-    - { port: console, interval: 15s }
 {{- end }}
 {{- if .Values.monitoring.alerts }}
 ---

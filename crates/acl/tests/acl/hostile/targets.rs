@@ -33,8 +33,13 @@ pub const NOW: Millis = Millis(1_700_000_000_000);
 /// The decision of `authorizer` about a new request from `from`.
 pub fn check(authorizer: &Authorizer, request: &Command, from: IpAddr) -> Result<(), AuthError> {
     let to = (Ipv4Addr::LOCALHOST, 10911).into();
-    let arrival =
-        RequestOrigin { from: (from, 40_000).into(), to, now: NOW, is_from_replica: false };
+    let arrival = RequestOrigin {
+        certified: None,
+        from: (from, 40_000).into(),
+        to,
+        now: NOW,
+        is_from_replica: false,
+    };
     authorizer.admit(&mut request.clone(), arrival).map(drop)
 }
 /// The accounts of all authorizers in these tests, with their secrets.

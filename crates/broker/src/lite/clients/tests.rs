@@ -65,6 +65,7 @@ fn rules() -> LiteOptions {
     LiteOptions {
         by_events: true,
         subscriptions_max: 100,
+        clients_max: 1000,
         scan_every_ms: 10_000,
         again_after_ms: 10_000,
         wildcard_again_after_ms: 10_000,

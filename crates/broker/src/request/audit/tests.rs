@@ -23,7 +23,8 @@ fn topic(test: &TestBroker, name: &str, queues: i32) -> bool {
 }
 
 fn changes(test: &TestBroker) -> Vec<AuditEntry> {
-    json::from_trusted(&test.request(&GetChanges { count: i32::MAX }).body).expect("a list")
+    json::from_trusted(&test.request(&GetChanges { count: i32::MAX, refused: None }).body)
+        .expect("a list")
 }
 
 fn last(test: &TestBroker) -> String {

@@ -61,7 +61,7 @@ fn pop(test: &TestBroker, order: bool) -> Option<i64> {
 }
 
 fn last_action(test: &TestBroker) -> String {
-    let answer = test.request(&GetChanges { count: 1 });
+    let answer = test.request(&GetChanges { count: 1, refused: None });
     json::from_slice::<Vec<AuditEntry>>(&answer.body).expect("changes").remove(0).action
 }
 

@@ -268,7 +268,11 @@ fn who_forbids_a_pull_is_named() {
     assert_eq!(forbidden(&answer).as_deref(), Some("3"));
 
     test.beat(&test.peer, "g", vec![SubscriptionData::by_tags("T", "*", Millis(1))]);
-    test.broker.tables.groups.set_readable("g", "T", false, &TableWriter::BROKER, test.now);
+    test.broker
+        .tables
+        .groups
+        .set_readable("g", "T", false, &TableWriter::BROKER, test.now)
+        .expect("there is room");
     let answer = test.request(&PullMessage { sys_flag: 0, ..pull_with("", 0) });
     assert_eq!(forbidden(&answer).as_deref(), Some("5"));
 

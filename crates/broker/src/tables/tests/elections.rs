@@ -187,7 +187,7 @@ fn a_master_without_a_lease_deletes_no_topic() {
         master.replication.lacks_lease.store(!has_lease, std::sync::atomic::Ordering::SeqCst);
         assert_eq!(agreed(&master, delete()).code == 0, has_lease);
         assert_eq!(master.broker.tables.topics.contains("T"), !has_lease);
-        let changes = master.broker.audit_log.newest(9).expect("the disk works");
+        let changes = master.broker.audit_log.newest(9, false).expect("the disk works");
         assert_eq!(changes.iter().any(|change| change.action == "delete topic"), has_lease);
     }
 }

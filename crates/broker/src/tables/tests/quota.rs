@@ -9,7 +9,7 @@ use skua_protocol::service::Peer;
 use super::*;
 use crate::test_peer::TestPeer;
 
-const SMALL: &str = r#"memoryLimitMiB=32
+const SMALL: &str = r#"memoryLimitMiB=64
 initAuthenticationUser={"username":"admin","password":"one"}
 "#;
 
@@ -44,7 +44,7 @@ const WAYS: [(&str, MakeRequest); 7] = [
         Command::request(&test.message(&format!("{user}{nth}"), 0, "")).with_body("x")
     }),
     ("first use of groups", |_, user, nth| {
-        Command::request(&GetSubscriptionGroupConfig { group: format!("{user}{nth:0240}").into() })
+        Command::request(&GetSubscriptionGroupConfig { group: format!("{user}{nth:0110}").into() })
     }),
     ("groups", |_, user, nth| {
         let topics = Vec::from_iter((0..100).map(|id| json!({"topic": format!("{id:0100}")})));
@@ -52,7 +52,7 @@ const WAYS: [(&str, MakeRequest); 7] = [
         with_body(RequestCode::UpdateAndCreateSubscriptionGroup, &body)
     }),
     ("forbidden topics", |_, user, nth| {
-        let (group, topic) = (format!("{user}{nth:0240}").into(), "t".repeat(127).into());
+        let (group, topic) = (format!("{user}{nth:0110}").into(), "t".repeat(127).into());
         Command::request(&UpdateAndGetGroupForbidden { group, topic, readable: Some(false) })
     }),
     ("deletions", |_, user, nth| {
@@ -67,7 +67,7 @@ fn ask(test: &TestBroker, peer: &Arc<TestPeer>, request: Command) -> Command {
 
 /// Returns the refusal.
 fn fill(test: &TestBroker, peer: &Arc<TestPeer>, request: MakeRequest) -> String {
-    let mut answers = (0..10_000).map(|nth| ask(test, peer, request(test, "eve", nth)));
+    let mut answers = (0..20_000).map(|nth| ask(test, peer, request(test, "eve", nth)));
     let refusal = answers.find(|answer| answer.code != 0).expect("the table has a limit");
     refusal.remark.as_deref().unwrap_or_default().to_owned()
 }
@@ -89,7 +89,10 @@ fn a_tenant_gets_only_its_share_of_each_table() {
         let percent = |test: &TestBroker| test.broker.tables.quota.percent_taken(&test.store);
         let before = percent(&test);
         assert!((80..100).contains(&before), "{way}: {before}");
-        assert_eq!(percent(&test.restart()), before, "{way}: the log has the sizes");
+        // A broker without replicas frees all locks at its start.
+        if way != "locks" {
+            assert_eq!(percent(&test.restart()), before, "{way}: the log has the sizes");
+        }
     }
 }
 

@@ -119,6 +119,7 @@ impl TestMaster {
         let options = BrokerOptions {
             replica_set: ReplicaSetOptions::of(&settings),
             takes_files: false,
+            cluster_keys: <_>::default(),
             settings: Arc::new(settings),
             store: store.shared(),
             tiered: None,

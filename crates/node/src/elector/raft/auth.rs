@@ -38,19 +38,32 @@ struct Handshake {
     nonces: [[u8; 32]; 2],
 }
 
+/// The purposes of the two proofs.
+const CONNECTS: &str = "member connects";
+const LISTENS: &str = "member listens";
+
 impl Handshake {
-    fn proof(&self, account: &Credentials, purpose: &str) -> [u8; 32] {
+    fn with_parts<T>(&self, prove: impl FnOnce(&[&[u8]]) -> T) -> T {
         let HandshakeAcceptor { group, id } = self.listening;
         let [connects, listens] = &self.nonces;
-        account.prove(purpose, &[&group.to_be_bytes(), &id.0.to_be_bytes(), connects, listens])
+        prove(&[&group.to_be_bytes(), &id.0.to_be_bytes(), connects, listens])
     }
 
-    fn of_connecting(&self, account: &Credentials) -> [u8; 32] {
-        self.proof(account, "member connects")
+    fn proof(&self, account: &Credentials, purpose: &str) -> [u8; 32] {
+        self.with_parts(|parts| account.prove(purpose, parts))
     }
 
-    fn of_listening(&self, account: &Credentials) -> [u8; 32] {
-        self.proof(account, "member listens")
+    /// The answer to a right proof. It uses the same password.
+    fn answer(
+        &self,
+        account: &Credentials,
+        certified: Option<&str>,
+        shown: &[u8; 32],
+    ) -> Option<[u8; 32]> {
+        let [right, answers] = [CONNECTS, LISTENS].map(|purpose| {
+            self.with_parts(|parts| account.accepted_proofs(certified, purpose, parts))
+        });
+        right.iter().zip(answers).find(|(right, _)| is_same(right, shown)).map(|(_, answer)| answer)
     }
 }
 
@@ -74,10 +87,10 @@ pub(crate) async fn show(
     let (mut theirs, mut proof) = ([0; 32], [0; 32]);
     stream.read_exact(&mut theirs).await?;
     let handshake = Handshake { listening: to, nonces: [own, theirs] };
-    stream.write_all(&handshake.of_connecting(account)).await?;
+    stream.write_all(&handshake.proof(account, CONNECTS)).await?;
     stream.flush().await?;
     stream.read_exact(&mut proof).await?;
-    if brokers.guarded && !is_same(&handshake.of_listening(account), &proof) {
+    if brokers.guarded && !is_same(&handshake.proof(account, LISTENS), &proof) {
         return Err(stranger());
     }
     Ok(())
@@ -88,7 +101,7 @@ pub(crate) async fn show(
 pub(crate) async fn first_word(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     own: HandshakeAcceptor,
-    brokers: &PeerAuth,
+    (brokers, certified): (&PeerAuth, Option<&str>),
     nonce: [u8; 32],
 ) -> io::Result<[u8; 8]> {
     let mut word = [0; 8];
@@ -104,13 +117,10 @@ pub(crate) async fn first_word(
     stream.flush().await?;
     let mut shown = [0; 32];
     stream.read_exact(&mut shown).await?;
-    let account = brokers.account.as_ref();
-    let account = account.filter(|account| is_same(&handshake.of_connecting(account), &shown));
-    stream
-        .write_all(&account.map_or(EMPTY_AUTH_PROOF, |account| handshake.of_listening(account)))
-        .await?;
+    let answer = brokers.account.as_ref().and_then(|it| handshake.answer(it, certified, &shown));
+    stream.write_all(&answer.unwrap_or(EMPTY_AUTH_PROOF)).await?;
     stream.flush().await?;
-    if must_prove && account.is_none() {
+    if must_prove && answer.is_none() {
         return Err(stranger());
     }
     stream.read_exact(&mut word).await?;
@@ -141,7 +151,7 @@ mod tests {
             show(&mut near, FIRST, &from, [1; 32]).await?;
             near.write_all(b"SKUAPEER").await
         };
-        let hearing = async move { first_word(&mut far, FIRST, &to, [2; 32]).await };
+        let hearing = async move { first_word(&mut far, FIRST, (&to, None), [2; 32]).await };
         let (spoken, heard) = tokio::join!(speaking, hearing);
         spoken.is_ok() && heard.is_ok_and(|word| word == *b"SKUAPEER")
     }
@@ -161,6 +171,26 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn neighbouring_steps_of_a_change_speak_and_an_account_without_its_certificate_does_not()
+    {
+        let step = |keys: &str| {
+            let account = Credentials::from_json(&format!(r#"{{"accessKey":"inner",{keys}}}"#));
+            PeerAuth { account: Some(account.expect("valid")), guarded: true }
+        };
+        let steps = [
+            r#""secretKey":"old""#,
+            r#""secretKey":"old","secondarySecretKey":"new""#,
+            r#""secretKey":"new","secondarySecretKey":"old""#,
+            r#""secretKey":"new""#,
+        ];
+        for [one, next] in steps.array_windows() {
+            assert!(speaks(step(one), step(next)).await && speaks(step(next), step(one)).await);
+        }
+        assert!(!speaks(step(steps[0]), step(steps[3])).await);
+        assert!(!speaks(step(r#""certificate":true"#), step(r#""certificate":true"#)).await);
+    }
+
+    #[tokio::test]
     async fn a_stranger_between_two_members_cannot_pass_their_proofs_on() {
         // The first member connects to the address of the second, where a stranger listens and passes
         // every byte on to the third.
@@ -169,7 +199,7 @@ mod tests {
         let member = |id| HandshakeAcceptor { group: 7, id: PeerId(id) };
         let (from, to) = (guarded(), guarded());
         let connecting = async move { show(&mut near, member(2), &from, [1; 32]).await };
-        let listening = async move { first_word(&mut far, member(3), &to, [2; 32]).await };
+        let listening = async move { first_word(&mut far, member(3), (&to, None), [2; 32]).await };
         let (connected, heard) = tokio::join!(connecting, listening);
         assert!(connected.is_err() && heard.is_err());
     }

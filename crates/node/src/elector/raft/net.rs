@@ -250,8 +250,8 @@ impl PeerNetwork {
         let (permit, addr) = (self.enter(remote)?, canonical(remote));
         Some(async move {
             let received = async {
-                let stream = self.runtime.timeout(HANDSHAKE_TIMEOUT, stream).await??;
-                self.receive_all(stream, addr.ip(), &member, &permit).await
+                let (stream, certified) = self.runtime.timeout(HANDSHAKE_TIMEOUT, stream).await??;
+                self.receive_all(stream, (addr.ip(), certified.as_deref()), &member, &permit).await
             };
             let received = async { received.await.unwrap_or_else(|error| log_end(addr, &error)) };
             permit.serve(received).await;
@@ -313,7 +313,7 @@ impl PeerNetwork {
     async fn receive_all(
         self: &Arc<Self>,
         stream: impl AsyncRead + AsyncWrite + Unpin,
-        host: IpAddr,
+        (host, certified): (IpAddr, Option<&str>),
         member: &RaftHandle,
         permit: &PeerPermit,
     ) -> io::Result<()> {
@@ -325,7 +325,7 @@ impl PeerNetwork {
                 auth::first_word(
                     &mut stream,
                     self.listening(self.id),
-                    &self.auth,
+                    (&self.auth, certified),
                     runtime.system().random()?,
                 ),
             )

@@ -42,7 +42,7 @@ fn all_headers() -> Vec<Headers> {
         ControllerGetMetadataInfo, ControllerGetNextBrokerId, ControllerGetReplicaInfo,
         ControllerGetSyncStateData, ControllerRegisterBroker, DeleteExpiredCommitLog,
         DeleteKvConfig, DeleteSubscriptionGroup, DeleteTopicInBroker, DeleteTopicInNamesrv,
-        DeleteSubscriptionGroupList, DeleteTopicInBrokerList,
+        DeleteSubscriptionGroupList, DeleteTopicInBrokerList, DropDeletions, GetAccessReport,
         EndTransaction, ExchangeBrokerHaInfo, ExportRocksDbConfigToJson, GetAllConsumerOffset,
         GetAllDelayOffset, GetEndedQueues, GetEscaped, GetGroupSums, GetRefusals, GetTopicSums,
         GetAllMessageRequestMode, GetAllProducerInfo,

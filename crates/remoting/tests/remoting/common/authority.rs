@@ -29,7 +29,8 @@ pub(crate) struct Authority {
 }
 
 fn params(name: &str, until: i32) -> CertificateParams {
-    let mut params = CertificateParams::new(vec!["localhost".to_owned()]).expect("a name");
+    let mut params =
+        CertificateParams::new(["localhost", "127.0.0.1"].map(str::to_owned)).expect("a name");
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
     params.not_before = date_time_ymd(2020, 1, 1);
@@ -65,6 +66,14 @@ impl Authority {
     pub(crate) fn issue(&self, name: &str, until: i32) -> Issued {
         let key = KeyPair::generate().expect("a key");
         let cert = params(name, until).signed_by(&key, &self.issuer).expect("a certificate");
+        write(&self.dir, name, &key, &cert.pem())
+    }
+
+    /// Like [`issue`](Self::issue), but `name` is the only name in the certificate.
+    pub(crate) fn issue_without_host(&self, name: &str) -> Issued {
+        let (key, mut params) = (KeyPair::generate().expect("a key"), params(name, VALID));
+        params.subject_alt_names.clear();
+        let cert = params.signed_by(&key, &self.issuer).expect("a certificate");
         write(&self.dir, name, &key, &cert.pem())
     }
 }

@@ -236,7 +236,7 @@ fn offsets_reach_a_new_replica_and_an_old_master_does_not_raise_them() {
 #[test]
 fn a_master_whose_disk_is_full_hands_over_with_its_users() {
     scenario(|sim| {
-        let keys = r#"authenticationEnabled=true
+        let keys = r#"authenticationEnabled=true clusterKeyFile=firstKey
             initAuthenticationUser={"username":"admin","password":"admin-secret"}
             innerClientAuthenticationCredentials={"accessKey":"inner","secretKey":"inner-secret"}"#;
         let ann = |code| request(code, "username=ann").with_body(r#"{"password":"secret"}"#);

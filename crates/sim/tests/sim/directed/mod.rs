@@ -66,7 +66,7 @@ fn locks(leader: &Server, client: &str) -> bool {
 }
 
 /// With these keys, users travel between brokers.
-const ACCOUNTS: &str = r#"authenticationEnabled=true
+const ACCOUNTS: &str = r#"authenticationEnabled=true clusterKeyFile=firstKey
     initAuthenticationUser={"username":"admin","password":"the-first-one"}
     innerClientAuthenticationCredentials={"accessKey":"brokers","secretKey":"their-own"}"#;
 const PASSWORD: &str = "a long secret";

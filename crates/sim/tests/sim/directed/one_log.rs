@@ -140,13 +140,13 @@ fn a_user_can_be_created_at_each_member_in_any_order() {
 }
 
 #[test]
-fn users_stay_when_the_passwords_in_the_configuration_change() {
+fn users_stay_when_each_member_gets_another_key_in_one_step() {
     scenario(|sim| {
         let group = sim.raft_group(3, ACCOUNTS);
         fill_tables(sim, &group.leader());
         for member in &group.members {
             member.stop();
-            member.set(&ACCOUNTS.replace("the-first-one", "the-second-one"));
+            member.set(&ACCOUNTS.replace("firstKey", "secondKey"));
             member.start();
             sim.wait_same_logs(&group.members);
         }
@@ -229,7 +229,7 @@ fn a_leader_with_another_key_keeps_the_users_that_it_cannot_read() {
         leader.must(create_user("ann"));
         other.stop();
         other.remove("/store");
-        other.set(&ACCOUNTS.replace("the-first-one", "the-second-one"));
+        other.set(&ACCOUNTS.replace("firstKey", "secondKey"));
         other.start();
         make_leader(sim, &group, &other);
         assert_ne!(other.code(create_user("bob")), Success);
@@ -262,7 +262,7 @@ fn a_snapshot_that_fills_most_of_a_file_does_not_cause_the_next_one() {
 
 #[test]
 fn a_member_that_cannot_read_the_users_acknowledges_no_change_of_them() {
-    let other_key = ACCOUNTS.replace("the-first-one", "the-second-one");
+    let other_key = ACCOUNTS.replace("firstKey", "secondKey");
     for keys in ["authenticationEnabled=false", &other_key] {
         scenario(|sim| {
             let group = sim.raft_group(3, ACCOUNTS);
@@ -279,7 +279,7 @@ fn a_member_that_cannot_read_the_users_acknowledges_no_change_of_them() {
             make_leader(sim, &group, &other);
             for member in [&other, &third] {
                 let remark = member.call(deletion.clone()).remark.unwrap_or_default();
-                assert!(remark.contains("initAuthenticationUser"), "{remark}");
+                assert!(remark.contains("clusterKeyFile"), "{remark}");
             }
         });
     }

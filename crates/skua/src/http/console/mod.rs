@@ -4,7 +4,8 @@
 //! Each request calls the cluster with the account of its visitor, never with the account of this
 //! process. Visitors log in with HTTP Basic; user and password are those of the cluster's access
 //! control. If the cluster checks nobody, the console does not either. A broker checks the visitor
-//! first, because name servers do not.
+//! first, because name servers do not. Behind a trusted proxy, the console signs in the name of the user
+//! that the proxy names, and the brokers apply that user's rules.
 //!
 //! Another site can let its own name point to this address (DNS rebinding), and a browser would
 //! then let that site read the answers. So the console answers only under addresses, `localhost`
@@ -13,13 +14,14 @@
 mod permits;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
 use axum::extract::{DefaultBodyLimit, Path, Query, Request, State};
 use axum::http::uri::Authority;
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::get;
@@ -28,14 +30,15 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
-use skua_acl::Credentials;
+use skua_acl::{ACCESS_KEY, Credentials, IpNetwork, is_placeholder};
 use skua_admin::console::{Account, ClusterMonitors, Console, QueryParams};
 use skua_cluster::failure::AdminError;
-use skua_remoting::ClientOptions;
+use skua_remoting::tls::{KeyFiles, ServerTls, ServerTlsOptions};
+use skua_remoting::{ClientOptions, RpcHook};
 use tokio::net::TcpListener;
 
 use super::{HealthRegistry, MetricFamily, MetricsSource, metric};
-use crate::security::signing;
+use crate::security::{self, signing, tool_credentials};
 use permits::CallPermits;
 
 const BODY_LEN_MAX: usize = 64 * 1024;
@@ -55,35 +58,123 @@ struct ConsoleServer {
     watches: Arc<ClusterMonitors>,
     options: ClientOptions,
     permits: CallPermits,
+    login: Option<LoginProxy>,
 }
 
-/// Serves the console until the process ends. Returns its address. `options` are the options of the
-/// process. Its account serves only to measure the cluster. The findings become metrics of `health`,
-/// and of `/metrics` at the console's port.
+/// The options of `skua console` for a company's network. The default has none of them.
+#[derive(Default, clap::Args)]
+pub(crate) struct ConsoleAccess {
+    /// PEM file with the certificate for HTTPS; it is read again when it changes
+    #[arg(long, value_name = "FILE", requires = "tls_key")]
+    tls_cert: Option<PathBuf>,
+    /// PEM file with the key of that certificate
+    #[arg(long, value_name = "FILE", requires = "tls_cert")]
+    tls_key: Option<PathBuf>,
+    /// Address or network of a proxy that logs visitors in, such as oauth2-proxy; can be repeated.
+    /// Nobody else is served then. The console needs the account of a super user for this
+    #[arg(long, value_name = "IP", value_parser = IpNetwork::parse)]
+    trusted_proxy: Vec<IpNetwork>,
+    /// The header in which that proxy names the user [default: X-Forwarded-User]
+    #[arg(long, value_name = "NAME", requires = "trusted_proxy")]
+    user_header: Option<HeaderName>,
+    /// Where to serve the findings as metrics, without a login
+    #[arg(long, value_name = "IP:PORT")]
+    metrics_listen: Option<SocketAddr>,
+}
+
+/// The proxies that log visitors in.
+struct LoginProxy {
+    networks: Vec<IpNetwork>,
+    header: HeaderName,
+    /// Signs for the visitors. `None` if the cluster checks nobody.
+    account: Option<Credentials>,
+}
+
+impl LoginProxy {
+    fn visitor(&self, from: IpAddr, headers: &HeaderMap) -> Result<Visitor, String> {
+        if !self.networks.iter().any(|network| network.contains(from)) {
+            return Err(format!(
+                "the console serves only its --trusted-proxy, and {from} is not that"
+            ));
+        }
+        // A proxy that adds its value to the visitor's own would let the visitor choose.
+        let values = Vec::from_iter(headers.get_all(&self.header));
+        let user = match values[..] {
+            [value] => std::str::from_utf8(value.as_bytes()).ok().filter(|it| !it.is_empty()),
+            _ => None,
+        };
+        let user = user
+            .ok_or_else(|| format!("the proxy must name the user in one header {}", self.header))?;
+        let credentials = self.account.clone().map(|account| account.impersonating(user));
+        Ok((Some(Account { user: user.to_owned(), digest: Vec::new() }), credentials))
+    }
+}
+
+/// A visitor's account, and the signature for its requests.
+type Visitor = (Option<Account>, Option<Credentials>);
+
+/// Serves the console until the process ends. Returns its URL. `options` are the options of the
+/// process. Its account serves only to measure the cluster, and to sign for the users of a trusted
+/// proxy. The findings become metrics of `health`.
 pub(crate) async fn start(
     listen: SocketAddr,
-    names: Vec<String>,
+    (names, access): (Vec<String>, ConsoleAccess),
     name_servers: Vec<String>,
     options: ClientOptions,
     health: &HealthRegistry,
-) -> anyhow::Result<SocketAddr> {
-    let listener = TcpListener::bind(listen)
-        .await
-        .with_context(|| format!("cannot listen on {listen} (console)"))?;
+) -> anyhow::Result<String> {
+    let bind = async |addr, what| {
+        TcpListener::bind(addr).await.with_context(|| format!("cannot listen on {addr} ({what})"))
+    };
+    let listener = bind(listen, "console").await?;
     let addr = listener.local_addr()?;
-    if !addr.ip().is_loopback() {
+    if !addr.ip().is_loopback() && access.trusted_proxy.is_empty() {
         tracing::warn!(%addr, "the console is on the network: unless the cluster checks users, everybody who reaches it can do what mqadmin can");
     }
+    let own = KeyFiles { key: access.tls_key, password: None, cert: access.tls_cert };
+    let tls = own.cert.is_some().then(|| serve_tls(own)).transpose()?;
+    let header = access.user_header.unwrap_or(HeaderName::from_static("x-forwarded-user"));
+    let login = LoginProxy { networks: access.trusted_proxy, header, account: tool_credentials()? };
     let watches = Arc::new(ClusterMonitors::started(name_servers, &options)?);
     let own = Arc::<HealthRegistry>::default();
     own.all_started();
     for health in [health, &own] {
         health.watch(watches.clone());
     }
-    // As at a broker, these paths need no account, and answer under any host name.
-    let routes = watched_routes(names, watches, options).merge(super::routes(own));
-    tokio::spawn(super::accept(listener, routes));
-    Ok(addr)
+    if let Some(addr) = access.metrics_listen {
+        tokio::spawn(super::accept(
+            bind(addr, "--metrics-listen").await?,
+            super::routes(own.clone()),
+            None,
+        ));
+    }
+    let login = Some(login).filter(|it| !it.networks.is_empty());
+    // Without an account or a certificate, the console knows only what everybody can ask the cluster.
+    let is_public = options.hook.is_none() && options.tls.is_none() && login.is_none();
+    let refusal =
+        (StatusCode::FORBIDDEN, "Start the console with --metrics-listen for its metrics\n");
+    let metrics =
+        if is_public { get(super::metrics).with_state(own.clone()) } else { get(refusal) };
+    let more = Router::new().route("/metrics", metrics);
+    // The probes need no account, and answer under any host name.
+    let routes = watched_routes(names, watches, options, login, more).merge(super::probes(own));
+    let url = format!("{}://{addr}/", if tls.is_some() { "https" } else { "http" });
+    tokio::spawn(super::accept(listener, routes, tls));
+    Ok(url)
+}
+
+/// Reads the certificate, and renewed ones until the process ends.
+fn serve_tls(own: KeyFiles) -> anyhow::Result<Arc<ServerTls>> {
+    let options = ServerTlsOptions { own, is_http1: true, ..ServerTlsOptions::default() };
+    let tls = ServerTls::new(options).context("cannot use --tls-cert and --tls-key")?;
+    let renewed = tls.clone();
+    tokio::spawn(async move {
+        loop {
+            tokio::time::sleep(security::POLL_INTERVAL).await;
+            security::tell("console", renewed.refresh());
+        }
+    });
+    Ok(tls)
 }
 
 impl MetricsSource for ClusterMonitors {
@@ -117,20 +208,27 @@ impl MetricsSource for ClusterMonitors {
 
 /// The page and its JSON. Nothing is measured before the first visit.
 pub fn routes(names: Vec<String>, name_servers: Vec<String>, options: ClientOptions) -> Router {
-    watched_routes(names, Arc::new(ClusterMonitors::new(name_servers)), options)
+    watched_routes(
+        names,
+        Arc::new(ClusterMonitors::new(name_servers)),
+        options,
+        None,
+        Router::new(),
+    )
 }
 
 fn watched_routes(
     names: Vec<String>,
     watches: Arc<ClusterMonitors>,
     options: ClientOptions,
+    login: Option<LoginProxy>,
+    more: Router<Arc<ConsoleServer>>,
 ) -> Router {
     let names = Arc::<[String]>::from(names);
     let options = ClientOptions { hook: None, ..options };
     let permits = CallPermits::default();
-    let served = Arc::new(ConsoleServer { watches, options, permits });
-    Router::new()
-        .route("/", get(|| file("text/html; charset=utf-8", INDEX_HTML)))
+    let served = Arc::new(ConsoleServer { watches, options, permits, login });
+    more.route("/", get(|| file("text/html; charset=utf-8", INDEX_HTML)))
         .route("/console.js", get(|| file("text/javascript; charset=utf-8", CONSOLE_JS)))
         .route("/console.css", get(|| file("text/css; charset=utf-8", CONSOLE_CSS)))
         .route("/icon.svg", get(|| file("image/svg+xml", ICON_SVG)))
@@ -193,6 +291,10 @@ fn credentials(headers: &HeaderMap) -> Result<Option<(Account, Credentials)>, ()
     let decoded = STANDARD.decode(encoded.trim()).map_err(drop)?;
     let pair = String::from_utf8(decoded).map_err(drop)?;
     let (user, password) = pair.split_once(':').ok_or(())?;
+    // Beside the console's own certificate, such a password would count as a proof.
+    if is_placeholder(password) {
+        return Err(());
+    }
     let digest = digest(&SHA256, pair.as_bytes()).as_ref().to_vec();
     Ok(Some((Account { user: user.to_owned(), digest }, Credentials::new(user, password))))
 }
@@ -204,13 +306,23 @@ async fn answer(
     headers: HeaderMap,
     work: impl FnOnce(&Console) -> Result<Option<Value>, AdminError> + Send + 'static,
 ) -> Response {
-    let Ok(credentials) = credentials(&headers) else {
-        return unknown("the Authorization header is not HTTP Basic".to_owned()).await;
+    let ip = from.map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), |from| from.0.to_canonical());
+    let has_login = served.login.is_some();
+    let (account, credentials) = match (&served.login, credentials(&headers)) {
+        (Some(login), _) => match login.visitor(ip, &headers) {
+            Ok(visitor) => visitor,
+            Err(cause) => return refusal(StatusCode::FORBIDDEN, cause),
+        },
+        (None, Ok(credentials)) => credentials.unzip(),
+        (None, Err(())) => {
+            return unknown("the Authorization header is not HTTP Basic".to_owned()).await;
+        }
     };
-    let (account, credentials) = credentials.unzip();
-    let ip = from.map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), |from| from.0);
     let place = served.permits.take(account.as_ref(), ip).await;
-    let options = ClientOptions { hook: signing(credentials), ..served.options.clone() };
+    // A request without a name would get the user of the console's own certificate.
+    let nameless = || RpcHook(Arc::new(|request, _| request.fields.set(ACCESS_KEY, "")));
+    let hook = signing(credentials).or_else(|| served.options.tls.is_some().then(nameless));
+    let options = ClientOptions { hook, ..served.options.clone() };
     let console = Console { watches: served.watches.clone(), options, account };
     // The work keeps its place even if the visitor hangs up.
     let done = tokio::task::spawn_blocking(move || {
@@ -224,7 +336,7 @@ async fn answer(
     match done.await {
         Ok(Ok(Ok(Some(value)))) => Json(value).into_response(),
         Ok(Ok(Ok(None))) => refusal(StatusCode::NOT_FOUND, "there is no such path".to_owned()),
-        Ok(Err(failure)) if failure.is_denied() => unknown(failure.to_string()).await,
+        Ok(Err(failure)) if failure.is_denied() && !has_login => unknown(failure.to_string()).await,
         Ok(Err(failure) | Ok(Err(failure))) => {
             let status = match failure {
                 _ if failure.is_denied() => StatusCode::FORBIDDEN,

@@ -66,7 +66,7 @@ impl MetricsSource for ControllerMetricsSource {
                 .with(labels, u32::from(status.leader.is_some())),
         ];
         all.extend(self.of_table(labels));
-        all.push(of_certificate("controller", &self.tls));
+        all.extend(of_certificate("controller", &self.tls));
         all.extend(of_counters(&lock(&self.service.counters), labels));
         all.extend(of_ports(&self.ports));
         all

@@ -57,7 +57,7 @@ impl ControllerRole {
 
         let to_brokers = Client::new(tls.signed_calls());
         let serves = |code| request::handler(code).is_some();
-        let guarded = guarded(node.service().clone(), serves, accounts, to_brokers)?;
+        let guarded = guarded(node.service().clone(), serves, accounts, to_brokers, None);
         options.limits.frame_len_max = FRAME_LEN_MAX;
         options.limits.requests_in_flight_max = IN_FLIGHT_MAX;
         options.other_protocol = Some(members(node.acceptor()));
@@ -84,9 +84,10 @@ fn members(accept: impl Fn(AcceptedConnection) + Send + Sync + 'static) -> Proto
         if let Err(error) = stream.keep_alive() {
             tracing::debug!(%error, "a connection of a controller has no keepalive");
         }
+        let certified = stream.certified_user();
         let (rest, write) = tokio::io::split(stream);
         let stream = Box::new(tokio::io::join(io::Cursor::new(read).chain(rest), write));
-        let stream = Box::pin(std::future::ready(Ok(stream as _)));
+        let stream = Box::pin(std::future::ready(Ok((stream as _, certified))));
         accept(AcceptedConnection { remote: remote_addr, local: local_addr, stream });
     };
     ProtocolHandoff { start: *b"SKUA", serve: Arc::new(serve) }

@@ -1,0 +1,95 @@
+//! The audit log of a name server, and its report for `skua security`.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use skua_acl::DenialCounts;
+use skua_broker::AuditLog;
+use skua_config::{Properties, REDACTED_TEXT, Settings, is_secret};
+use skua_protocol::body::AuditEntry;
+use skua_protocol::names::{DELETED_TOPICS_KEY, HAD_SLAVES_KEY, SKUA_NAMESPACE};
+use skua_protocol::request::GetChanges;
+use skua_protocol::request_code::RequestEffect;
+use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
+use skua_remoting::tls::ServerTls;
+use skua_store::ConfigFiles;
+use skua_store::disk::RealDisk;
+
+pub(crate) struct NamesrvAudit {
+    folder: PathBuf,
+    log: AuditLog,
+    pub tls: Arc<ServerTls>,
+}
+
+impl NamesrvAudit {
+    /// Several name servers can share the folder of `kvConfigPath`, so the port is in the name.
+    pub(crate) fn new(settings: &Settings, tls: Arc<ServerTls>) -> Self {
+        let name = format!("audit-{}", settings.server.listen_port);
+        let folder = Path::new(&settings.namesrv.kv_config_path).with_file_name(name);
+        let files = ConfigFiles::new(Arc::new(RealDisk), folder.clone(), Arc::new(|| Ok(())));
+        Self { folder, log: AuditLog::new(files), tls }
+    }
+
+    /// The action, the target and the new values of a request. `None` for reads, and for the requests
+    /// that brokers send all the time.
+    pub(super) fn entry(code: RequestCode, request: &Command) -> Option<AuditEntry> {
+        let field = |name| request.fields.get(name).unwrap_or_default();
+        let is_of_brokers = field("namespace") == SKUA_NAMESPACE
+            && code == RequestCode::PutKvConfig
+            && field("key")
+                .split_once('/')
+                .is_some_and(|(kind, _)| [DELETED_TOPICS_KEY, HAD_SLAVES_KEY].contains(&kind));
+        if code.effect() == RequestEffect::Reads || code.is_from_brokers() || is_of_brokers {
+            return None;
+        }
+        let names = ["namespace", "key", "topic", "brokerName"].map(field);
+        let target = Vec::from_iter(names.into_iter().filter(|it| !it.is_empty())).join("/");
+        let new = if code == RequestCode::UpdateNamesrvConfig {
+            let keys = Properties::parse(&request.body[..request.body.len().min(8192)], "");
+            let shown = |key: &str, value: &str| {
+                format!("{key}={}", if is_secret(key) { REDACTED_TEXT } else { value })
+            };
+            Vec::from_iter(keys.iter().map(|it| shown(&it.key, &it.value))).join(", ")
+        } else {
+            request
+                .fields
+                .get("value")
+                .map(|value| format!("value={value:.2048}"))
+                .unwrap_or_default()
+        };
+        let action = code.name().to_lowercase().replace('_', " ");
+        Some(AuditEntry { action, target, new, ..AuditEntry::default() })
+    }
+
+    /// Waits for the disk, as the other methods do.
+    pub(super) fn save(&self, entry: AuditEntry) {
+        self.make_folder();
+        // A user who may delete topics must not push the other changes out.
+        let is_of_cluster = !entry.action.starts_with("delete topic");
+        self.log.add(entry, is_of_cluster);
+        self.log.save();
+    }
+
+    pub(super) fn save_refusals(&self, denials: &DenialCounts, now: Millis) {
+        if denials.has_audited() {
+            self.make_folder();
+        }
+        self.log.save_refusals(denials, now);
+    }
+
+    pub(super) fn newest(&self, request: &Command) -> Command {
+        let read = || {
+            let GetChanges { count, refused } = request.header()?;
+            anyhow::Ok(self.log.newest(count.try_into()?, refused == Some(true))?)
+        };
+        match read() {
+            Ok(entries) => Command::success().with_body(json::to_vec(&entries)),
+            Err(error) => Command::error(ResponseCode::SystemError, error.to_string()),
+        }
+    }
+
+    /// The write that follows reports a failure.
+    fn make_folder(&self) {
+        let _ = std::fs::create_dir_all(&self.folder);
+    }
+}
