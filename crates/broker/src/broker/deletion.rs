@@ -42,6 +42,7 @@ use crate::role::RoleState;
 use crate::settings::LiveSettings;
 use crate::stats::BrokerCounters;
 use crate::tables::MetadataTables;
+use crate::tables::quota::Table;
 
 /// The queue of [`METADATA_TOPIC`] that has the records.
 pub(crate) const DELETION_QUEUE_ID: QueueId = QueueId(1);
@@ -187,7 +188,11 @@ impl ResourceDeleter<'_> {
             }
         }
         // An interrupted deletion may have left only the queue.
-        let has_queue = |name: &str| self.store.max_offset(name, QueueId(0)).is_some();
+        // The store would keep a queue in memory for each name that it is asked about.
+        let has_queue = |name: &str| {
+            !self.store.queue_ids(name).is_empty()
+                && self.store.max_offset(name, QueueId(0)).is_some()
+        };
         let retries =
             retries.iter().filter(|name| self.tables.topics.contains(name) || has_queue(name));
         retries.cloned().collect()
@@ -466,6 +471,7 @@ impl ResourceDeleter<'_> {
         self.filters.topic_deleted(topic);
         self.check_may_delete()?;
         self.store.delete_topic(topic)?;
+        self.tables.quota.release(Table::LightQueues, topic);
         self.store.forget_timer_metrics(topic);
         tracing::info!(topic, "topic deleted");
         Ok(())
@@ -484,6 +490,7 @@ impl ResourceDeleter<'_> {
         // The table has no such entry, but this makes the followers of a group empty the queue.
         self.tables.topics.remove(queue, now)?;
         self.store.delete_topic(queue)?;
+        self.tables.quota.release(Table::LightQueues, queue);
         tracing::info!(queue, "lite topic deleted");
         self.pop.wait_for_running_pops();
         self.lite_topics.forget(queue, now);

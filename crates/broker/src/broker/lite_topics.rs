@@ -21,12 +21,15 @@ use crate::lite::{
     parent_of, prefix_of,
 };
 use crate::outage::AcceptingSince;
+use crate::pop::order;
 use crate::pop::polls::ANY_QUEUE_ID;
 use crate::role::RoleState;
 use crate::runtime::ScheduledTaskKind;
 use crate::settings::LiveSettings;
 use crate::suspended::{LITE_NOTIFICATION_QUEUE_ID, SuspendedRequests};
+use crate::table_change::ReplicatedTable;
 use crate::tables::MetadataTables;
+use crate::tables::quota::Table;
 use crate::topic_table::attributes::{
     LITE_EVENT_LIMIT_ATTRIBUTE, LITE_RESET_EXCLUSIVE_ATTRIBUTE, LITE_RESET_UNSUBSCRIBE_ATTRIBUTE,
     LITE_SUB_EXCLUSIVE, LITE_SUB_MODEL_ATTRIBUTE,
@@ -167,7 +170,7 @@ impl LiteTopics<'_> {
                 }
                 let key = GroupQueue { topic: &*queue, group: &*group, queue: LITE_QUEUE_ID };
                 self.tables.offsets.reset(key, offset);
-                self.lite.orders.clear(key);
+                self.clear_pop(key);
                 self.scheduler.wake_to_save_offsets(now);
             }
             LiteEffect::NotifyExcluded { peer, client, group, queue } => {
@@ -241,6 +244,7 @@ impl LiteTopics<'_> {
             }
         }
         self.lite.orders.forget(now);
+        self.tables.quota.keep_only(Table::LiteOrders, &self.lite.orders.entry_names());
         let mut expired = Vec::new();
         for parent in self.tables.topics.all().into_iter().filter(|topic| is_parent(topic)) {
             let minutes = i64::from(expiration(&parent));
@@ -301,14 +305,16 @@ impl LiteTopics<'_> {
         self.messages.store_time(queue, QUEUE_ID, offset).ok()?
     }
 
+    /// Forgets the last pop of a lite topic by a group.
+    pub(crate) fn clear_pop(&self, key: GroupQueue<&str>) {
+        self.lite.orders.clear(key);
+        self.tables.quota.release(Table::LiteOrders, &order::entry_name(key));
+    }
+
     /// Forgets the offsets, pops and subscriptions of a deleted lite topic.
     pub(super) fn forget(&self, queue: &str, now: Millis) {
         for group in self.tables.offsets.groups_of(queue) {
-            self.lite.orders.clear(GroupQueue {
-                topic: queue,
-                group: &group,
-                queue: LITE_QUEUE_ID,
-            });
+            self.clear_pop(GroupQueue { topic: queue, group: &group, queue: LITE_QUEUE_ID });
         }
         self.tables.offsets.remove_topic(queue);
         self.with_lite(now, |clients, _| clients.forget(queue));

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use skua_acl::ACCESS_KEY;
 use skua_config::Settings;
+use skua_protocol::QueueId;
 use skua_protocol::body::{TopicConfig, TopicFilterType};
 use skua_protocol::message_id::offset_id;
 use skua_protocol::names::{self, HALF_TOPIC, RETRY_PREFIX};
@@ -34,6 +35,7 @@ use crate::lite;
 use crate::replication::Admission;
 use crate::role::Role;
 use crate::stats::{DELAY_SECONDS_BUCKETS, Traffic};
+use crate::tables::quota::{Table, TableEntry};
 use crate::topic_table::{
     AutoCreateTopic, DLQ_QUEUES, SYS_FLAG_UNIT, SYS_FLAG_UNIT_SUB, Topic, dlq_topic_config,
     queue_id, retry_topic_config,
@@ -170,6 +172,27 @@ impl SendRequest<'_> {
         } else {
             self.send_one(&settings, &header, &topic, queue)
         }
+    }
+
+    /// Counts the further queues that the message would load for its sender.
+    pub(super) fn admit_further_queues(
+        &self,
+        settings: &Settings,
+        given: Properties<'_>,
+    ) -> Result<(), RequestError> {
+        if !(settings.store.enable_lmq || settings.store.enable_multi_dispatch) {
+            return Ok(());
+        }
+        let Some(queues) = given.get(properties::INNER_MULTI_DISPATCH) else { return Ok(()) };
+        let is_new = |queue: &&str| {
+            !queue.is_empty() && !self.broker.store.is_queue_loaded(queue, QueueId(0))
+        };
+        let entry = |queue| TableEntry::new(Table::LightQueues, queue, 0);
+        let new = Vec::from_iter(queues.split(',').filter(is_new).map(entry));
+        if new.is_empty() {
+            return Ok(());
+        }
+        Ok(self.broker.table_writer(self.peer).admit(&new)?)
     }
 
     /// Checks the further queues that the message names (`INNER_MULTI_DISPATCH`): their number, and
@@ -402,6 +425,7 @@ impl SendRequest<'_> {
             ..self.record(header, target.queue)
         };
         self.limit(settings, topic, 1)?;
+        self.admit_further_queues(settings, Properties::new(&properties))?;
         let receipt = self.append(&record, message.waits)?;
         if message.half {
             let offset = receipt.queue_offset.0;

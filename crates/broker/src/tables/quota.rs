@@ -45,14 +45,18 @@ pub(crate) enum Table {
     Mappings,
     Users,
     Deletions,
+    /// The light queues and lite topics that sends have loaded. They are in no record.
+    LightQueues,
     Locks,
     Orders,
+    /// The pops of lite topics. They are only in memory.
+    LiteOrders,
 }
 
 impl Table {
     /// Consumers have a pool of their own, so that they go on if no further topic fits.
     fn is_of_consumers(self) -> bool {
-        matches!(self, Self::Locks | Self::Orders)
+        matches!(self, Self::Locks | Self::Orders | Self::LiteOrders)
     }
 }
 
@@ -70,8 +74,9 @@ impl<'a> TableEntry<'a> {
     /// An entry whose value has `len` bytes of text.
     pub(crate) fn new(table: Table, name: &'a str, len: usize) -> Self {
         let overhead = match table {
-            Table::Topics | Table::Groups | Table::Users => 1024,
-            Table::Modes | Table::Mappings | Table::Orders => 768,
+            Table::Topics | Table::Groups | Table::Users | Table::LightQueues => 1024,
+            Table::Orders | Table::LiteOrders => 2048,
+            Table::Modes | Table::Mappings => 768,
             Table::Forbidden | Table::Deletions | Table::Locks => 384,
         };
         Self { table, name, len: name.len() + len, overhead }
@@ -104,6 +109,10 @@ impl<'a> TableEntry<'a> {
 
     pub(crate) fn order(name: &'a str, attempt_id: Option<&str>) -> Self {
         Self::new(Table::Orders, name, attempt_id.map_or(0, str::len) + 100)
+    }
+
+    pub(crate) fn lite_order(name: &'a str, attempt_id: Option<&str>) -> Self {
+        Self { table: Table::LiteOrders, ..Self::order(name, attempt_id) }
     }
 
     /// A snapshot and a start each have a further copy of the text.
@@ -206,8 +215,11 @@ impl Charges {
 
     /// Without a new `owner`, the entry keeps its owner.
     fn set(&mut self, entry: &TableEntry<'_>, owner: Option<&QuotaOwner>) {
-        let old = self.remove(entry.table, entry.name).and_then(|old| old.owner);
-        let charge = Charge { bytes: entry.memory(), owner: owner.cloned().or(old) };
+        let old = self.remove(entry.table, entry.name);
+        // The store keeps all queues of a topic that gets fewer.
+        let kept = old.as_ref().filter(|_| entry.table == Table::Topics).map_or(0, |old| old.bytes);
+        let owner = owner.cloned().or(old.and_then(|old| old.owner));
+        let charge = Charge { bytes: entry.memory().max(kept), owner };
         self.pool(entry.table).add(&charge);
         self.entries
             .entry(entry.table)
@@ -295,6 +307,11 @@ impl TableQuota {
     /// Forgets an entry that leaves its table without a record.
     pub(crate) fn release(&self, table: Table, name: &str) {
         lock(&self.charges).remove(table, name);
+    }
+
+    /// Forgets all entries of such a table except those with these names.
+    pub(crate) fn keep_only(&self, table: Table, names: &[String]) {
+        lock(&self.charges).keep_only(table, names.iter());
     }
 
     /// The limit of a table's pool, and the resource that decides it.

@@ -262,7 +262,7 @@ config_table! {
     live open max_ha_transfer_byte_in_second "maxHaTransferByteInSecond": i64 = 104_857_600, in 1..=i64::MAX;
     /// Entries of an index file.
     restart open @important max_index_num "maxIndexNum": i32 = 20_000_000, in 2..=INT_MAX;
-    /// Light message queues of a broker. getBrokerLiteInfo shows the number. As in RocketMQ, nothing is limited.
+    /// Light message queues of a broker. getBrokerLiteInfo shows the number. As in RocketMQ, this key limits nothing. The memory does.
     live open max_lmq_consume_queue_num "maxLmqConsumeQueueNum": i32 = 20_000;
     /// Bytes of the longest message body.
     live open @important max_message_size "maxMessageSize": i32 = 4_194_304, in 1..=INT_MAX;

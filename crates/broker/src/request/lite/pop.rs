@@ -26,7 +26,7 @@ use crate::held::HoldReason;
 use crate::lite::clients::BrokerView;
 use crate::lite::{self, LITE_QUEUE_ID};
 use crate::long_poll::WakeReason;
-use crate::pop::order::{DeliveryCounts, OrderedAckResult, OrderedPop};
+use crate::pop::order::{self, DeliveryCounts, OrderedAckResult, OrderedPop};
 use crate::pop::polls::{ANY_QUEUE_ID, PopPollId};
 use crate::pop::receipt::{ORDERED_REVIVE_QUEUE_ID, ReceiptHandle};
 use crate::pop::record::CHECK_POINT_MESSAGES_MAX;
@@ -39,6 +39,7 @@ use crate::request::pop::{
 };
 use crate::runtime::ScheduledTaskKind;
 use crate::stats::Traffic;
+use crate::tables::quota::{TableEntry, TableQuotaError, TableWriter};
 use crate::topic_table::Topic;
 
 /// A new group begins at the last message, unless the first message is still in memory (Java:
@@ -77,6 +78,8 @@ struct LitePopAttempt {
     busy: bool,
     /// Why a lite topic gave no message, although it may have some.
     unavailable: Option<QueueUnavailable>,
+    /// The sender has used up its share for pops that are not acknowledged.
+    full: Option<TableQuotaError>,
     /// The first lite topic whose next messages are in the object store, and not in memory.
     fetch: Option<PendingRead>,
 }
@@ -99,12 +102,11 @@ impl LitePopAttempt {
             holds_lite_messages(broker, &pop.client, pop.group())
                 .then_some(QueueUnavailable::Held(HoldReason::Slave))
         };
+        let unavailable = || self.unavailable.or_else(held).map(RequestError::from);
         if self.messages == 0
-            && let Some(cause) = self.unavailable.or_else(held)
+            && let Some(error) = self.full.map(RequestError::from).or_else(unavailable)
         {
-            return RequestError::from(cause)
-                .answer()
-                .with_header(&PopLiteMessageResponse::default());
+            return error.answer().with_header(&PopLiteMessageResponse::default());
         }
         let header = PopLiteMessageResponse {
             pop_time: now.0,
@@ -350,6 +352,14 @@ fn from_queue(
         // Held messages cause an event when they are released.
         return cause != Some(QueueUnavailable::Unreadable);
     }
+    let by = TableWriter::of(&broker.tables, &broker.store, pop.holder.clone());
+    let name = order::entry_name(key);
+    let entry = [TableEntry::lite_order(&name, id)];
+    if let Err(full) = by.check(&entry) {
+        attempt.full = Some(full);
+        return false;
+    }
+    by.charge(&entry[0]);
     // The records have their offsets in the parent topic. The offsets here are consecutive, because
     // no message is skipped.
     let offsets: Vec<i64> = (read.next_offset - i64::from(read.count)..read.next_offset).collect();
@@ -468,6 +478,9 @@ pub(crate) fn ack(
                 broker.tables.offsets.commit(key, next, now);
             }
             broker.scheduler().wake_to_save_offsets(now);
+            if !orders.is_in_flight(key, next) {
+                broker.lite_topics().clear_pop(key);
+            }
             if !orders.blocks(key, None, receipt.invisible_time, now) {
                 broker.lite_topics().lite_is_free(&queue, group, now);
             }

@@ -108,6 +108,94 @@ fn full_tables_stop_no_consumer_and_a_deletion_makes_room() {
 }
 
 #[test]
+fn a_topic_that_gets_fewer_queues_frees_no_room() {
+    let fewer: MakeRequest =
+        |_, user, nth| make_topic(&format!("{user}{}", nth / 2), [256, 1][nth % 2]);
+    assert!(fill(&TestBroker::with(SMALL), &peer(1, "eve"), fewer).contains("gets no room"));
+}
+
+#[test]
+fn light_queues_count_for_the_sender_that_makes_them() {
+    let test = TestBroker::with(&format!("{SMALL}enableLmq=true\nenableMultiDispatch=true"));
+    let send: MakeRequest = |test, user, nth| {
+        let queues = Vec::from_iter((0..100).map(|id| format!("%LMQ%{user}{nth}-{id:0200}")));
+        let properties = format!("INNER_MULTI_DISPATCH\u{1}{}", queues.join(","));
+        Command::request(&test.message("T", 0, &properties)).with_body("x")
+    };
+    let eve = peer(1, "eve");
+    assert!(fill(&test, &eve, send).contains("are of User:eve"));
+    assert_eq!(ask(&test, &eve, send(&test, "eve", 0)).code, 0, "queues that exist");
+    assert_eq!(ask(&test, &peer(2, "ann"), send(&test, "ann", 0)).code, 0);
+}
+
+#[test]
+fn a_deletion_loads_no_queue_for_retry_topics_that_do_not_exist() {
+    let (test, eve) = (TestBroker::with(SMALL), peer(1, "eve"));
+    assert_eq!(ask(&test, &eve, make_topic("T", 1)).code, 0);
+    let key = crate::group_queue::GroupQueue { topic: "T", group: "g", queue: 0 };
+    test.broker.tables.offsets.commit(key, 0, test.broker.clock.now());
+    assert_eq!(
+        ask(&test, &eve, Command::request(&DeleteTopicInBroker { topic: "T".into() })).code,
+        0
+    );
+    assert_eq!(["%RETRY%g_T", "%RETRY%g+T"].map(|name| test.store.queue_ids(name).len()), [0, 0]);
+}
+
+#[test]
+fn the_first_user_is_not_deleted_while_the_file_would_bring_it_back() {
+    let test = TestBroker::with(SMALL);
+    let delete = skua_protocol::request::AuthDeleteUser { username: Some("admin".into()) };
+    let answer = ask(&test, &peer(1, "ann"), Command::request(&delete));
+    assert!(answer.remark.is_some_and(|it| it.contains("initAuthenticationUser")));
+}
+
+#[test]
+fn pops_of_lite_topics_count_until_they_are_acknowledged() {
+    let test = TestBroker::with(&format!("{SMALL}enableLmq=true\nenableMultiDispatch=true"));
+    let eve = peer(1, "eve");
+    let mut parent = make_topic("T", 1);
+    parent.fields.set("attributes", "+message.type=LITE");
+    assert_eq!(ask(&test, &eve, parent).code, 0);
+    let lites = Vec::from_iter((0..32).map(|nth| nth.to_string()));
+    for lite in &lites {
+        let send = test.message("T", 0, &format!("__LITE_TOPIC\u{1}{lite}"));
+        assert_eq!(ask(&test, &eve, Command::request(&send).with_body("x")).code, 0);
+    }
+    test.dispatch();
+    let call = |code, fields: &str, body: serde_json::Value| {
+        let fields = fields.split('&').filter_map(|it| it.split_once('=')).collect();
+        ask(&test, &eve, Command::raw_request(code, fields).with_body(json::to_vec(&body)))
+    };
+    let pop = |nth| {
+        let (group, now) = (format!("g{nth}"), test.broker.clock.now().0);
+        let config = json!({"groupName": group, "attributes": {"+lite.bind.topic": "T"}});
+        assert_eq!(call(RequestCode::UpdateAndCreateSubscriptionGroup, "", config).code, 0);
+        let wanted = json!({
+            "action": "PARTIAL_ADD", "clientId": "c", "group": group, "topic": "T",
+            "liteTopicSet": lites, "offsetOption": {"type": "POLICY", "value": 1},
+        });
+        let body = json!({"subscriptionSet": [wanted]});
+        assert_eq!(call(RequestCode::LiteSubscriptionCtl, "", body).code, 0);
+        let fields = format!(
+            "clientId=c&consumerGroup={group}&topic=T&maxMsgNum=32&invisibleTime=60000&\
+             pollTime=0&bornTime={now}&attemptId={nth:01024}"
+        );
+        call(RequestCode::PopLiteMessage, &fields, json!({}))
+    };
+    let time = pop(0).fields.get("popTime").expect("messages").to_owned();
+    let refusal = (1..100).map(pop).find(|it| it.code != 0).expect("the pops have a limit");
+    assert!(refusal.remark.as_deref().is_some_and(|it| it.contains("User:eve")), "{refusal:?}");
+    for lite in &lites {
+        let fields = format!(
+            "consumerGroup=g0&topic=T&queueId=0&offset=0&liteTopic={lite}&\
+             extraInfo=0 {time} 60000 999 0 b 0 0"
+        );
+        assert_eq!(call(RequestCode::AckMessage, &fields, json!({})).code, 0);
+    }
+    assert_eq!(pop(100).code, 0);
+}
+
+#[test]
 fn an_entry_that_would_not_fit_into_a_file_of_the_log_is_refused() {
     let (test, admin) = (TestBroker::with(SMALL), peer(1, "admin"));
     let forbid: MakeRequest = |_, _, nth| {
