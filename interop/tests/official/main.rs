@@ -62,6 +62,7 @@ mod replication_lost;
 mod request_reply;
 mod rocketmq4;
 mod scale_figures;
+mod secrets;
 mod slow_master;
 mod static_topics;
 mod switch;
