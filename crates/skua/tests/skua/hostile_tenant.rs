@@ -6,11 +6,14 @@ mod cluster;
 mod generator;
 mod grpc;
 mod schema;
+mod stranger;
 
 use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use skua_grpc::proto::{Code, Status};
+use skua_interop::Volume;
 use skua_protocol::RequestCode;
 use skua_protocol::permission::RequiredPermission;
 use skua_protocol::request_code::{RequestEffect, ServerKind};
@@ -27,38 +30,6 @@ const FLOOD_BYTES: usize = 6 << 20;
 const FLOOD_REQUESTS: usize = 200;
 /// A controller closes the connection of a longer request.
 const CONTROLLER_REQUEST_BYTES_MAX: usize = 32 << 10;
-
-/// A fault that is not mended yet. A search lets it pass, and its seed must still show it.
-struct KnownFault {
-    name: &'static str,
-    seed: u64,
-    /// The requests that can cause it. The seed is for the first one.
-    requests: &'static [&'static str],
-    error: &'static str,
-}
-
-const KNOWN_FAULTS: &[KnownFault] = &[
-    KnownFault {
-        name: "queue locks do not count for the memory limit",
-        seed: 48,
-        requests: &["LockBatchMq"],
-        error: "over the memory limit",
-    },
-    KnownFault {
-        name: "lite subscriptions do not count for the memory limit",
-        seed: 14,
-        requests: &["LiteSubscriptionCtl", "GrpcSyncLiteSubscription"],
-        error: "over the memory limit",
-    },
-];
-
-impl KnownFault {
-    fn matches(&self, error: &anyhow::Error) -> bool {
-        let text = format!("{error:#}");
-        self.requests.iter().any(|name| text.contains(&format!("request {name}:")))
-            && text.contains(self.error)
-    }
-}
 
 /// The requests of a seed. Seeds 0 and 1 share the whole table. Most others take a small part,
 /// because one request can undo the harm of another.
@@ -319,15 +290,8 @@ fn run(seed: u64, kinds: &[RequestKind]) -> Result<Vec<RequestKind>> {
 fn the_servers_are_whole_after_generated_requests() {
     let runs = skua_seeds::each(3, |seed| {
         let kinds = requests_of(seed);
-        match run(seed, &kinds) {
-            Ok(accepted) => (kinds, accepted),
-            Err(error) => {
-                let known = KNOWN_FAULTS.iter().find(|fault| fault.matches(&error));
-                let known = known.unwrap_or_else(|| panic!("seed {seed}: {error:#}"));
-                eprintln!("seed {seed}: known fault: {}", known.name);
-                Default::default()
-            }
-        }
+        let accepted = run(seed, &kinds).unwrap_or_else(|error| panic!("seed {seed}: {error:#}"));
+        (kinds, accepted)
     });
     let (sent, accepted): (Vec<_>, Vec<_>) = runs.into_iter().unzip();
     let [sent, accepted] = [sent, accepted].map(|kinds| {
@@ -345,12 +309,52 @@ fn the_servers_are_whole_after_generated_requests() {
 }
 
 #[test]
-fn known_faults_are_still_there() {
-    for fault in KNOWN_FAULTS {
-        let kind = RequestKind::all().find(|kind| kind.to_string() == fault.requests[0]);
-        match run(fault.seed, &[kind.expect("the name of a request")]) {
-            Ok(_) => panic!("remove this fault from the list if it is mended: {}", fault.name),
-            Err(error) => assert!(fault.matches(&error), "{}: {error:#}", fault.name),
-        }
+fn floods_of_locks_and_of_lite_subscriptions_stay_within_the_memory_limit() {
+    for (seed, name) in [(48, "LockBatchMq"), (14, "LiteSubscriptionCtl")] {
+        let kind = RequestKind::all().find(|kind| kind.to_string() == name);
+        run(seed, &[kind.expect("the name of a request")])
+            .unwrap_or_else(|error| panic!("{error:#}"));
     }
+}
+
+/// The harm of all requests adds up here, because the broker is never restarted.
+#[test]
+#[ignore = "takes MINUTES, by default 20, and mounts a small disk; `./test slow` runs it"]
+fn others_are_served_while_a_tenant_attacks_a_small_broker_for_long() {
+    if let Ok(binary) = std::env::var("SKUA_SEARCH_BIN") {
+        skua_interop::use_binary(&binary);
+    }
+    let scene = crate::common::scene();
+    let _disk = Volume::mount(&scene.folder("n0/store"), 512 << 20);
+    let mut cluster = Cluster::start(&scene, Topology::Single).expect("a broker");
+    let end =
+        Instant::now() + Duration::from_secs(60 * skua_seeds::number("MINUTES").unwrap_or(20));
+    let first = skua_seeds::number("FROM").unwrap_or(0);
+    std::thread::scope(|scope| {
+        let others = scope.spawn(|| {
+            let rounds = (0..).take_while(|_| Instant::now() < end);
+            rounds.map(|nth| cluster.work_as_others(nth)).collect::<Result<Vec<()>>>()
+        });
+        let attacks =
+            (first..).flat_map(|seed| requests_of(seed).into_iter().map(move |it| (seed, it)));
+        let mut count = 0;
+        for (seed, kind) in attacks.take_while(|_| Instant::now() < end && !others.is_finished()) {
+            let attack = || {
+                let mut attack = Attack::new(&cluster, seed, kind)?;
+                attack.send_extremes()?;
+                if can_flood(kind) { attack.flood(FLOOD_BYTES) } else { Ok(()) }
+            };
+            attack().unwrap_or_else(|error| panic!("seed {seed}, request {kind}: {error:#}"));
+            count += 1;
+            if count % 500 == 0 {
+                cluster.delete_eves_definitions().expect("the administrator cleans up");
+            }
+        }
+        let rounds = others.join().expect("no panic").unwrap_or_else(|error| panic!("{error:#}"));
+        let (rounds, memory) = (rounds.len(), cluster.memory_mib());
+        eprintln!("{count} attacks, {rounds} rounds of the others, {memory} MiB at the end");
+    });
+    cluster.check_no_panic().expect("no panic");
+    cluster.forget_bobs_view();
+    cluster.check_restart(true).expect("the broker starts again");
 }

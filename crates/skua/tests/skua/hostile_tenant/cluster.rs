@@ -164,7 +164,7 @@ pub(super) enum Topology {
 pub(super) struct Cluster {
     pub(super) namesrv: Namesrv,
     pub(super) controller: Option<Controllers>,
-    brokers: Vec<Broker>,
+    pub(super) brokers: Vec<Broker>,
     /// The physical offset of a message of `bob`.
     foreign_offset: String,
     bobs_view: Vec<String>,
@@ -312,8 +312,13 @@ impl Cluster {
     }
 
     fn read_as_bob(&self) -> Result<Vec<String>> {
-        let fields = "topic=bob-topic&group=bob-group&consumerGroup=bob-group&queueId=0&queueOffset=0&\
-                      maxMsgNums=32&sysFlag=4&subscription=*";
+        let first =
+            self.connect("bob")?.ask(RequestCode::GetMinOffset, "topic=bob-topic&queueId=0", "")?;
+        let fields = &*format!(
+            "topic=bob-topic&group=bob-group&consumerGroup=bob-group&queueId=0&queueOffset={}&\
+             maxMsgNums=32&sysFlag=4&subscription=*",
+            field(&first, "offset")
+        );
         Client::connect(&self.namesrv.addr, "bob")?.ask(
             RequestCode::GetRouteInfoByTopic,
             fields,
@@ -378,6 +383,48 @@ impl Cluster {
         })
         .context("the other tenant cannot create, send and delete")?;
         self.check_memory()
+    }
+
+    /// One round of `bob` and the administrator, without any second attempt.
+    pub(super) fn work_as_others(&self, nth: u64) -> Result<()> {
+        let (mut bob, mut admin) = (self.connect("bob")?, self.connect("admin")?);
+        for _ in 0..20 {
+            bob.send("bob-topic", 0, "").context("the other tenant cannot send")?;
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        let name = format!("new-{nth}");
+        admin.create_topic(&name, "")?;
+        admin.create_group(&name, json!({}))?;
+        self.create_tenant(&name)?;
+        admin.ask(RequestCode::AuthDeleteUser, &format!("username={name}"), "")?;
+        admin.ask(RequestCode::GetBrokerRuntimeInfo, "", "")?;
+        admin.delete(&name, &name).map(drop)
+    }
+
+    /// The administrator deletes the topics and groups of `eve`, so that she has room for new attacks.
+    pub(super) fn delete_eves_definitions(&self) -> Result<()> {
+        let mut admin = self.connect("admin")?;
+        let mut names = |code, table: &str| {
+            let body = admin.ask(code, "", "")?.body;
+            let all: Value = serde_json::from_slice(&body)?;
+            let names = all[table].as_object().context("a table")?.keys();
+            anyhow::Ok(Vec::from_iter(names.filter(|name| name.starts_with("eve-")).cloned()))
+        };
+        let topics = names(RequestCode::GetAllTopicConfig, "topicConfigTable")?;
+        let groups = names(RequestCode::GetAllSubscriptionGroupConfig, "subscriptionGroupTable")?;
+        for topic in topics {
+            admin.ask(RequestCode::DeleteTopicInBroker, &format!("topic={topic}"), "")?;
+        }
+        for group in groups {
+            let fields = format!("groupName={group}&cleanOffset=true");
+            admin.ask(RequestCode::DeleteSubscriptionGroup, &fields, "")?;
+        }
+        Ok(())
+    }
+
+    /// For a test in which the messages of `bob` change.
+    pub(super) fn forget_bobs_view(&mut self) {
+        self.bobs_view.clear();
     }
 
     pub(super) fn check_idle_log(&self) -> Result<()> {

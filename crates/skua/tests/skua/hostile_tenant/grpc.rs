@@ -160,6 +160,8 @@ pub(super) struct GrpcClient {
     connection: h2::client::SendRequest<Bytes>,
     runtime: Runtime,
     method: Method,
+    /// Signs as `eve`.
+    pub(super) password: &'static str,
     /// The bytes of all calls.
     pub(super) sent: usize,
 }
@@ -174,7 +176,7 @@ impl GrpcClient {
             tokio::spawn(driver);
             anyhow::Ok(connection)
         })?;
-        Ok(Self { connection, runtime, method, sent: 0 })
+        Ok(Self { connection, runtime, method, password: "eve-pw", sent: 0 })
     }
 
     /// Returns the body of the answer, which is empty for a cancelled long poll.
@@ -207,7 +209,7 @@ impl GrpcClient {
         let frame = [&[0][..], &(message.len() as u32).to_be_bytes(), message].concat();
         self.sent += frame.len() + client_id.len();
         let time = jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ").to_string();
-        let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, b"eve-pw");
+        let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, self.password.as_bytes());
         let signature = Bytes::copy_from_slice(hmac::sign(&key, time.as_bytes()).as_ref());
         let head = http::Request::post(format!("http://broker/{SERVICE_NAME}/{}", method.name()))
             .header("content-type", "application/grpc")

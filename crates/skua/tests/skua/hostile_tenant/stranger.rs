@@ -1,0 +1,191 @@
+//! Checks the table of the threat model: a stranger sends every request to every port.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{Read, Write};
+use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::path::Path;
+
+use serde_json::{Value, json};
+use skua_acl::binding::BINDING_FIELD;
+use skua_grpc::proto::Code;
+use skua_interop::{Process, Proxy, free_port, grpc_of, wait_until, wire};
+use skua_protocol::names::MESSAGE_GROUP_QUEUES_FIELD;
+use skua_protocol::{Command, RequestCode, ResponseCode};
+
+use super::cluster::{Client, Cluster, PATIENCE, Topology};
+use super::generator::{Case, Generator};
+use super::grpc::{self, GrpcClient};
+use super::schema::RequestKind;
+use crate::common::{scene, skua};
+
+const THREAT_MODEL: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/threat-model.md");
+/// The code in which a proxy wraps its requests.
+const WRAPPED: i32 = 779_000;
+
+/// The names in the row of a port, in the table of what answers a stranger.
+fn promised(port: &str) -> BTreeSet<String> {
+    let page = std::fs::read_to_string(THREAT_MODEL).expect("the page");
+    let (_, table) = page.split_once("## Requests that answer a stranger").expect("a section");
+    let row = table.lines().find_map(|line| line.strip_prefix(&format!("| {port} |")));
+    row.expect("a row").split('`').skip(1).step_by(2).map(str::to_owned).collect()
+}
+
+fn at(addr: &str, offset: i16) -> String {
+    let mut addr: SocketAddr = addr.parse().expect("an address");
+    addr.set_port(addr.port().wrapping_add_signed(offset));
+    addr.to_string()
+}
+
+/// The requests that get another answer than a refusal.
+fn remoting(addr: &str) -> BTreeSet<String> {
+    let known = RequestCode::ALL.iter().map(|code| (*code as i32, code.name().to_owned()));
+    let answers = |(code, _): &(i32, String)| {
+        let fields = json!({
+            "topic": "bob-topic", "consumerGroup": "bob-group", "brokerName": "broker-a", "queueId": "0",
+            "namespace": "skua", "key": "k", "value": "v", "messageGroupQueues": "anyType",
+        });
+        let (header, body) = wire::call(addr, *code, fields, b"").expect("an answer");
+        assert!(!String::from_utf8_lossy(&body).contains("content of bob-"), "{code}");
+        let refusals = [ResponseCode::NoPermission, ResponseCode::RequestCodeNotSupported];
+        !refusals.iter().any(|refusal| header["code"] == *refusal as i32)
+    };
+    known.chain([(WRAPPED, WRAPPED.to_string())]).filter(answers).map(|(_, name)| name).collect()
+}
+
+fn grpc(addr: &str) -> BTreeSet<String> {
+    let answers = |method: &grpc::Method| {
+        let mut client = GrpcClient::connect(addr, method).expect("a connection");
+        client.password = "guessed";
+        let mut generator = Generator::new(RequestKind::Grpc(method), BTreeMap::new());
+        let body = client.call(&mut generator, &Case::new()).expect("an answer");
+        grpc::status(&body).is_some_and(|status| status.code() != Code::Unauthorized)
+    };
+    grpc::methods().filter(answers).map(|method| method.name().to_owned()).collect()
+}
+
+/// The paths that get a page. The console's API has one route, so one name stands for all of them.
+fn http(addr: &str) -> BTreeSet<String> {
+    let paths =
+        "/ /health /ready /metrics /console.js /console.css /icon.svg /api/findings /api/none";
+    let answers = |path: &&str| {
+        let (status, _) = wire::http_within(PATIENCE, addr, path).expect("an answer");
+        ![401, 403, 404].contains(&status)
+    };
+    paths.split(' ').filter(answers).map(str::to_owned).collect()
+}
+
+/// Fails if a port between servers answers one of the first words that it knows with more than a refusal.
+fn assert_closed(addr: &str) {
+    let request = wire::frame(0, RequestCode::ReadLog as i32, json!({}), b"");
+    let greetings =
+        [&[0; 8][..], b"SKUAPEER", &[b"SKUAAUTH", &[1; 64][..], b"SKUAPEER"].concat(), &request];
+    for greeting in greetings {
+        let mut socket = TcpStream::connect(addr).expect("a connection");
+        socket.set_read_timeout(Some(PATIENCE)).expect("a limit");
+        socket.write_all(&[greeting, &[0; 64]].concat()).expect("sent");
+        let _ = socket.shutdown(Shutdown::Write);
+        let mut answer = Vec::new();
+        // A reset is a refusal, too.
+        let _ = socket.read_to_end(&mut answer);
+        assert!(answer.len() <= 64, "{addr} answers {greeting:?} with {answer:?}");
+    }
+}
+
+fn files(folder: &Path) -> BTreeSet<String> {
+    let names = std::fs::read_dir(folder).expect("a folder").flatten().map(|it| it.file_name());
+    names
+        .map(|name| name.to_string_lossy().into_owned())
+        .filter(|it| !it.starts_with("audit-"))
+        .collect()
+}
+
+fn as_admin(cluster: &Cluster) -> std::process::Command {
+    let mut command = skua();
+    command.env("SKUA_ACCESS_KEY", "admin").env("SKUA_SECRET_KEY", "admin-pw");
+    command.env("NAMESRV_ADDR", &cluster.namesrv.addr);
+    command
+}
+
+#[test]
+fn a_stranger_gets_only_what_the_threat_model_says() {
+    let scene = scene();
+    let cluster = Cluster::start(&scene, Topology::Controlled).expect("a cluster");
+    let (namesrv, broker) = (&cluster.namesrv.addr, &cluster.brokers[0].addr);
+    let account =
+        r#""innerClientAuthenticationCredentials": {"accessKey":"inner","secretKey":"inner-pw"},"#;
+    let proxy = Proxy::start(&scene, "proxy", namesrv, account);
+    let console = format!("127.0.0.1:{}", free_port());
+    let _console = Process::start(
+        as_admin(&cluster).args(["console", "--listen", &console]),
+        scene.unused("console.log"),
+    );
+    wait_until("the console", PATIENCE, || TcpStream::connect(&console).ok());
+    let before = files(&scene.folder("namesrv"));
+
+    let controller = cluster.controller.as_ref().expect("it was started").addr();
+    for (port, answered) in [
+        ("broker", remoting(broker)),
+        ("broker", remoting(&at(broker, -2))),
+        ("name server", remoting(namesrv)),
+        ("controller", remoting(&controller)),
+        ("gRPC", grpc(&grpc_of(broker))),
+        ("gRPC", grpc(&proxy.addr)),
+        ("HTTP", http(&at(broker, 3))),
+        ("HTTP", http(&at(namesrv, 3))),
+        ("console", http(&console)),
+    ] {
+        assert_eq!(answered, promised(port), "{port}");
+    }
+    assert_closed(&at(broker, 1));
+    assert_eq!(
+        files(&scene.folder("namesrv")),
+        before,
+        "a stranger has made the name server write"
+    );
+
+    let fields = [("topic", "t"), (MESSAGE_GROUP_QUEUES_FIELD, "anyType"), (BINDING_FIELD, "x")];
+    let route =
+        Command::raw_request(RequestCode::GetRouteInfoByTopic, fields.into_iter().collect());
+    Client::connect(namesrv, "guess").and_then(|mut it| it.call(route)).expect("an answer");
+    let change = "mqadmin updateKvConfig -s space -k key -v text";
+    assert!(as_admin(&cluster).args(change.split(' ')).status().expect("it runs").success());
+    let audit = |options: &str| {
+        let output = as_admin(&cluster)
+            .args(["changes", "--json", "-l", "999"])
+            .args(options.split_whitespace())
+            .output();
+        let entries: Vec<Value> =
+            serde_json::from_slice(&output.expect("it runs").stdout).expect("a list");
+        let text = |it: &Value| {
+            ["broker", "user", "action", "target"]
+                .map(|name| it[name].as_str().unwrap_or_default())
+                .join(",")
+        };
+        Vec::from_iter(entries.iter().map(text))
+    };
+    let (changes, refusals) = (audit(""), audit("--refused"));
+    assert!(changes.contains(&format!("{namesrv},admin,put kv config,space/key")), "{changes:?}");
+    for refusal in [
+        format!("{namesrv},,refuse,PUT_KV_CONFIG"),
+        format!("{namesrv},guess,refuse,GET_ROUTEINFO_BY_TOPIC"),
+        "broker-a,,refuse,SEND_MESSAGE".into(),
+    ] {
+        assert!(refusals.contains(&refusal), "{refusals:?}");
+    }
+}
+
+#[test]
+fn a_stranger_gets_nothing_from_the_members_of_a_raft_group() {
+    let scene = scene();
+    let cluster = Cluster::start(&scene, Topology::RaftGroup).expect("a cluster");
+    for broker in &cluster.brokers {
+        assert_eq!(remoting(&broker.addr), promised("broker"));
+    }
+    let file = std::fs::read_to_string(cluster.brokers[0].config_file()).expect("a file");
+    let peers = file.lines().find_map(|line| line.strip_prefix("dLegerPeers=")).expect("members");
+    peers
+        .split(';')
+        .filter_map(|peer| peer.split_once('-'))
+        .for_each(|(_, addr)| assert_closed(addr));
+}
