@@ -219,7 +219,6 @@ impl Connection {
 
     /// Returns true if there is more work to do at once.
     fn go_rounds(&mut self, cx: &mut Context<'_>, now: Instant) -> Result<bool, CloseReason> {
-        let wall_now = wall_clock();
         let pools = &self.registration.shared.limits.pools;
         let share = pools.short_requests.share(|| self.metrics().connections_now.load(Relaxed));
         self.lacks_answer_room = pools.answers.is_full();
@@ -232,7 +231,8 @@ impl Connection {
             let served = if close_asked || stage == ShutdownStage::Closing {
                 Err(CloseReason::Closed)
             } else {
-                self.serve_buffered(cx, wall_now, now)
+                // An earlier time could be before the request was sent, so its delay would end early.
+                self.serve_buffered(cx, wall_clock(), now)
             };
             // After serving, because a future must be polled once before it can wake the task.
             self.drive_under_way(cx);
