@@ -81,7 +81,7 @@ impl MasterClient {
         let offsets = json::from_trusted(&self.body(RequestCode::GetAllConsumerOffset).await?);
         let offsets = offsets.map_err(with("consumer offsets"))?;
         let delays = self.body(RequestCode::GetAllDelayOffset).await?;
-        let timer = if broker.store.has_timer() { self.timer().await.ok() } else { None };
+        let timer = self.timer().await.ok();
         let log_end = PhysicalOffset(self.end_of_log().await?);
         Ok(SyncedOffsets { broker: broker.clone(), log_end, offsets, delays, timer })
     }

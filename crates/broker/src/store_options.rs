@@ -102,7 +102,8 @@ pub fn store_options(
         ),
         is_copy: store.broker_role == BrokerRole::Slave,
         index: store.message_index_enable.then_some(index),
-        timer: store.timer_wheel_enable.then_some(timer),
+        // `timerWheelEnable=false` only refuses new timer messages, because those that wait were acknowledged.
+        timer: Some(timer),
         flush: FlushOptions {
             log_interval_ms: positive(store.flush_interval_commit_log),
             // Java: messages that do not wait for the disk are also flushed at once.

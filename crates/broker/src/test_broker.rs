@@ -180,7 +180,7 @@ pub(crate) struct TestBroker {
     pub asked: Arc<TestRuntime>,
     pub replication: Arc<ScriptedReplication>,
     pub now: Millis,
-    conf: String,
+    pub conf: String,
 }
 
 /// An answer that has not arrived yet.
@@ -222,7 +222,7 @@ impl TestBroker {
         options.commit_log_file_size = skua_store::FileSize::Exactly(1 << 18);
         options.consume_queue_file_size = skua_store::FileSize::Exactly(20 * 1000);
         options.index = Some(skua_store::IndexOptions { hash_slots: 100, entries: 1000 });
-        options.timer = settings.store.timer_wheel_enable.then(|| skua_store::TimerOptions {
+        options.timer = Some(skua_store::TimerOptions {
             log_file_size: skua_store::FileSize::Exactly(52 * 20 + 16),
             precision_ms: i64::from(settings.store.timer_precision_ms),
             slots: 3600,

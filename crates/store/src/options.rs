@@ -224,7 +224,7 @@ pub struct StoreOptions {
     /// The log is a copy of another broker's log. The store accepts only copies of its records,
     /// until [`StoreControl::become_primary`](crate::StoreControl::become_primary).
     pub is_copy: bool,
-    /// Options of the timer; `None` for a store without timer messages (`timerWheelEnable`).
+    /// Options of the timer; `None` for a tool that only writes the log. Its expiry would ignore timer messages.
     pub timer: Option<TimerOptions>,
     pub flush: FlushOptions,
     /// Readers see messages as soon as they are written, although a power cut may remove them

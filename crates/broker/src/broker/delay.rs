@@ -63,7 +63,7 @@ impl DelayRouter<'_> {
         if topic == TIMER_TOPIC || given.get(TIMER_OUT_MS).is_some() {
             return Ok(None);
         }
-        if !settings.store.timer_wheel_enable || !self.store.has_timer() {
+        if !settings.store.timer_wheel_enable {
             return Err(RequestError::TimerDisabled);
         }
         let max_ms = i64::from(settings.store.timer_max_delay_sec).saturating_mul(1000);

@@ -107,8 +107,7 @@ impl ExpiryTracker<'_> {
             kept_for = Some(RetentionReason::OpenTransactions);
         }
         if !delayed.is_empty() {
-            let has_timer = self.store.has_timer() && self.settings.load().store.timer_wheel_enable;
-            if is_urgent && has_timer {
+            if is_urgent && self.settings.load().store.timer_wheel_enable {
                 self.delay.relocate_before(end);
             }
             kept_for = Some(RetentionReason::DelayedMessages);

@@ -25,8 +25,7 @@ pub(crate) fn metrics(call: &RequestContext<'_>, _: Command) -> HandlerResult {
 
 /// The engine in RocksDB is refused, like on a Java broker that was started without it.
 pub(crate) fn switch_engine(call: &RequestContext<'_>, request: Command) -> HandlerResult {
-    let store = &call.broker.store;
-    if !store.has_timer() {
+    if !call.broker.settings().store.timer_wheel_enable {
         return Err(RequestError::TimerEngine("broker timerWheelEnable is false"));
     }
     let header: SwitchTimerEngine = request.header()?;

@@ -111,7 +111,7 @@ impl TimerState {
         servers: &ClusterClient,
         broker: &BrokerMetadata,
     ) -> Result<Option<Self>, AdminError> {
-        if !broker.state.is_on("timerWheelEnable") {
+        if !broker.state.is_skua() && !broker.state.is_on("timerWheelEnable") {
             return Ok(None);
         }
         let addr = &*broker.addr;

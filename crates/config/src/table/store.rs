@@ -460,7 +460,7 @@ config_table! {
     inert open "timerStopEnqueue": bool = false;
     /// Reads timer files ahead.
     unset open "timerWarmEnable": bool = false;
-    /// Delivers timer messages.
+    /// Accepts timer messages. Those that wait are delivered in any case.
     live open @important timer_wheel_enable "timerWheelEnable": bool = true;
     /// Writes snapshots of the timer wheel instead of the wheel's file. Skua syncs the file.
     inert open "timerWheelSnapshotFlush": bool = false;

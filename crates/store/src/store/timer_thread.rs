@@ -102,11 +102,6 @@ impl Store {
         }
     }
 
-    /// Returns true if the store has a timer (`timerWheelEnable`).
-    pub fn has_timer(&self) -> bool {
-        self.timer.is_some()
-    }
-
     /// Returns the length of the timer's slots in milliseconds (`timerPrecisionMs` at the start).
     pub fn timer_precision_ms(&self) -> i64 {
         self.timer.as_ref().map_or(1000, Timer::precision_ms)

@@ -176,6 +176,22 @@ fn timers_leave_a_full_disk_and_come_once_also_at_a_slave() {
 }
 
 #[test]
+fn a_timer_message_outlives_its_file_after_the_timer_is_switched_off() {
+    let mut test = broker("");
+    assert_eq!(test.send("T", 0, "TIMER_DELAY_SEC\u{1}60\u{2}", "waits").code, 0);
+    test.conf = "timerWheelEnable=false".into();
+    let mut test = test.restart();
+    assert_ne!(test.send("T", 0, "TIMER_DELAY_SEC\u{1}60\u{2}", "new").code, 0);
+    fill(&test, "Filler");
+    use_disk(&test, 87);
+    work(&mut test, 20);
+    assert!(test.store.min_physical_offset().0 > 0);
+    use_disk(&test, 10);
+    work(&mut test, 45);
+    assert_eq!(test.stored("T", 0).len(), 1);
+}
+
+#[test]
 fn a_file_stays_until_its_waiting_message_is_delivered_on_a_full_disk() {
     let half = "TRAN_MSG\u{1}true\u{2}PGROUP\u{1}PG\u{2}";
     for (kind, properties, delivered_to) in [
