@@ -15,8 +15,9 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
-use arc_swap::ArcSwapOption;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use bytes::Bytes;
+use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
@@ -29,7 +30,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use files::{CertificateField, WatchedFiles, common_name};
-use stream::ClientSession;
+use stream::{ClientSession, ServerSession};
 use verify::{
     AcceptAnyClientCert, AcceptAnyServerCert, TrustedClientVerifier, TrustedServerVerifier,
 };
@@ -308,8 +309,15 @@ impl ServerTls {
 /// The TLS configuration of a client.
 pub struct ClientTls {
     options: ClientTlsOptions,
-    config: ArcSwapOption<ClientConfig>,
+    loaded: ArcSwap<LoadedClientFiles>,
+    /// Grows with each reload, so that connections check their servers again.
+    reloads: AtomicU64,
     watched: Mutex<WatchedFiles>,
+}
+
+struct LoadedClientFiles {
+    config: Arc<ClientConfig>,
+    verifier: Arc<dyn ServerCertVerifier>,
 }
 
 impl std::fmt::Debug for ClientTls {
@@ -327,9 +335,8 @@ impl std::fmt::Debug for ServerTls {
 impl ClientTls {
     pub fn new(options: ClientTlsOptions) -> Result<Arc<Self>, TlsError> {
         let watched = WatchedFiles::new([&options.own.key, &options.own.cert, &options.trust]);
-        let tls = Self { config: ArcSwapOption::empty(), watched: Mutex::new(watched), options };
-        tls.config.store(Some(Arc::new(tls.load()?)));
-        Ok(Arc::new(tls))
+        let (loaded, reloads) = (ArcSwap::from_pointee(Self::load(&options)?), AtomicU64::new(0));
+        Ok(Arc::new(Self { loaded, reloads, watched: Mutex::new(watched), options }))
     }
 
     /// Whether servers get a certificate, which may name a user.
@@ -344,41 +351,72 @@ impl ClientTls {
         }
         let mut watched = lock(&self.watched);
         watched.changed().then(|| {
-            let loaded = self.load()?;
-            self.config.store(Some(Arc::new(loaded)));
+            self.loaded.store(Arc::new(Self::load(&self.options)?));
+            self.reloads.fetch_add(1, Ordering::Release);
             Ok(())
         })
     }
 
-    fn load(&self) -> Result<ClientConfig, TlsError> {
-        let ClientTlsOptions { test, own, check_servers, trust, server_name } = &self.options;
+    fn reloads(&self) -> u64 {
+        self.reloads.load(Ordering::Acquire)
+    }
+
+    /// Checks the server of a connection against the files in use.
+    fn session(
+        self: &Arc<Self>,
+        chain: Option<&[CertificateDer<'_>]>,
+        name: ServerName<'static>,
+    ) -> io::Result<ServerSession> {
+        let reloads = self.reloads();
+        if let Some((cert, between)) = chain.and_then(<[_]>::split_first) {
+            let verifier = &self.loaded.load().verifier;
+            verifier.verify_server_cert(cert, between, &name, &[], UnixTime::now()).map_err(
+                |error| {
+                    io::Error::other(format!(
+                        "the server's certificate is no longer trusted: {error}"
+                    ))
+                },
+            )?;
+        }
+        Ok(ServerSession { tls: self.clone(), name, reloads })
+    }
+
+    fn load(options: &ClientTlsOptions) -> Result<LoadedClientFiles, TlsError> {
+        let ClientTlsOptions { test, own, check_servers, trust, server_name } = options;
         let versions = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()?;
-        let verifier: Arc<dyn rustls::client::danger::ServerCertVerifier> = if check_servers & !test
-        {
+        let verifier: Arc<dyn ServerCertVerifier> = if check_servers & !test {
             let trust =
                 trust.as_ref().ok_or(TlsError::Missing { key: "tls.client.trustCertPath" })?;
             Arc::new(TrustedServerVerifier::new(files::certs(trust)?, server_name.clone()))
         } else {
             Arc::new(AcceptAnyServerCert)
         };
-        let config = versions.dangerous().with_custom_certificate_verifier(verifier);
-        if *test || *own == KeyFiles::default() {
-            return Ok(config.with_no_client_auth());
-        }
-        let own = files::certified(own, ["tls.client.keyPath", "tls.client.certPath"])?;
-        Ok(config.with_client_cert_resolver(Arc::new(rustls::sign::SingleCertAndKey::from(own))))
+        let config = versions.dangerous().with_custom_certificate_verifier(verifier.clone());
+        let config = if *test || *own == KeyFiles::default() {
+            config.with_no_client_auth()
+        } else {
+            let own = files::certified(own, ["tls.client.keyPath", "tls.client.certPath"])?;
+            config.with_client_cert_resolver(Arc::new(rustls::sign::SingleCertAndKey::from(own)))
+        };
+        Ok(LoadedClientFiles { config: Arc::new(config), verifier })
     }
 
-    /// Connects by TLS. `addr` is the `host:port` of the server.
-    pub async fn connect(&self, socket: TcpStream, addr: &str) -> io::Result<MaybeTlsStream> {
+    /// Connects by TLS. `addr` is the `host:port` of the server. The connection fails as soon as the
+    /// server's certificate is no longer trusted.
+    pub async fn connect(
+        self: &Arc<Self>,
+        socket: TcpStream,
+        addr: &str,
+    ) -> io::Result<MaybeTlsStream> {
         let host = addr.rsplit_once(':').map_or(addr, |(host, _)| host);
         let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
         let name = ServerName::try_from(host).map_err(io::Error::other)?;
-        let config = self.config.load_full().ok_or_else(|| io::Error::other("no TLS"))?;
-        let stream =
-            TlsConnector::from(config).connect(name, stream::PrefixedStream::new(socket)).await?;
-        Ok(MaybeTlsStream::tls(stream.into()))
+        let session =
+            ServerSession { tls: self.clone(), name: name.clone(), reloads: self.reloads() };
+        let connector = TlsConnector::from(self.loaded.load().config.clone());
+        let stream = connector.connect(name, stream::PrefixedStream::new(socket)).await?;
+        Ok(MaybeTlsStream::connected(stream.into(), session))
     }
 }
 

@@ -9,12 +9,12 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf, Bytes};
 use futures_util::FutureExt;
 use rustls::ServerConfig;
-use rustls::pki_types::CertificateDer;
+use rustls::pki_types::{CertificateDer, ServerName};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::{Accept, TlsAcceptor, TlsStream};
 
-use super::ServerTls;
+use super::{ClientTls, ServerTls};
 
 /// A socket whose first bytes were already read. They are returned first.
 pub(crate) struct PrefixedStream {
@@ -80,7 +80,21 @@ impl AsyncWrite for PrefixedStream {
 /// The bytes of a connection, after decryption if it uses TLS.
 pub struct MaybeTlsStream {
     kind: StreamKind,
-    session: Option<Box<ClientSession>>,
+    session: Option<Box<Session>>,
+}
+
+/// The check of the peer's certificate. It is repeated when the files of TLS change.
+enum Session {
+    Client(ClientSession),
+    Server(ServerSession),
+}
+
+/// A client's knowledge of the server that it has connected to.
+pub(super) struct ServerSession {
+    pub tls: Arc<ClientTls>,
+    pub name: ServerName<'static>,
+    /// The reloads of the client's files that the certificate was checked against.
+    pub reloads: u64,
 }
 
 /// A server's knowledge of a client's connection. See [`ServerTls::admit`].
@@ -108,8 +122,9 @@ impl MaybeTlsStream {
         Self { kind: StreamKind::Plain(socket), session: None }
     }
 
-    pub(crate) fn tls(stream: TlsStream<PrefixedStream>) -> Self {
-        Self { kind: StreamKind::Tls(Box::new(stream)), session: None }
+    pub(super) fn connected(stream: TlsStream<PrefixedStream>, session: ServerSession) -> Self {
+        let session = Some(Box::new(Session::Server(session)));
+        Self { kind: StreamKind::Tls(Box::new(stream)), session }
     }
 
     /// Accepts a TLS connection whose first bytes, `before`, were already read.
@@ -128,7 +143,8 @@ impl MaybeTlsStream {
 
     /// The user that the client's certificate names, if the server lets certificates name users.
     pub fn certified_user(&self) -> Option<Arc<str>> {
-        self.session.as_ref()?.user.clone()
+        let Session::Client(session) = self.session.as_deref()? else { return None };
+        session.user.clone()
     }
 
     /// `None` without TLS.
@@ -138,14 +154,21 @@ impl MaybeTlsStream {
     }
 
     pub(super) fn set_session(&mut self, session: ClientSession) {
-        self.session = Some(Box::new(session));
+        self.session = Some(Box::new(Session::Client(session)));
     }
 
-    /// Fails if the server has new files that do not trust the client.
+    /// Fails if new files do not trust the peer.
     fn check_session(&mut self) -> io::Result<()> {
-        if let Some(old) = self.session.as_ref().filter(|it| it.reloads != it.tls.reloads()) {
-            self.set_session(old.tls.session(self.peer_certificates(), old.client)?);
-        }
+        let new = match self.session.as_deref() {
+            Some(Session::Client(old)) if old.reloads != old.tls.reloads() => {
+                Session::Client(old.tls.session(self.peer_certificates(), old.client)?)
+            }
+            Some(Session::Server(old)) if old.reloads != old.tls.reloads() => {
+                Session::Server(old.tls.session(self.peer_certificates(), old.name.clone())?)
+            }
+            _ => return Ok(()),
+        };
+        self.session = Some(Box::new(new));
         Ok(())
     }
 

@@ -34,7 +34,11 @@ fn server_with(options: ServerTlsOptions, limits: TransportLimits) -> (Running, 
 }
 
 fn client(options: ClientTlsOptions) -> Client {
-    let tls = Some(ClientTls::new(options).expect("good files"));
+    client_with(ClientTls::new(options).expect("good files"))
+}
+
+fn client_with(tls: Arc<ClientTls>) -> Client {
+    let tls = Some(tls);
     Client::new(ClientOptions { tls, ..Default::default() })
 }
 
@@ -410,4 +414,28 @@ async fn an_open_connection_ends_when_its_authority_is_no_longer_trusted() {
     assert!(matches!(tls.refresh(), Some(Ok(()))));
     fails(&clients[0], &running).await;
     works(&clients[1], &running).await;
+}
+
+#[tokio::test]
+async fn a_client_leaves_a_server_whose_authority_is_no_longer_trusted() {
+    let dir = TempDir::new().expect("a folder");
+    let [old, new] = ["old", "new"].map(|name| Authority::new(dir.path(), name));
+    let trust = dir.path().join("trust.pem");
+    let pem = |authority: &Authority| std::fs::read_to_string(authority.trust()).expect("a file");
+    std::fs::write(&trust, pem(&old) + &pem(&new)).expect("a file");
+    let servers = [(&old, "ann"), (&new, "bob")].map(|(authority, name)| {
+        let own = files(authority.issue(name, VALID));
+        server(ServerTlsOptions { own, ..Default::default() }).0
+    });
+    let options =
+        ClientTlsOptions { check_servers: true, trust: Some(trust.clone()), ..<_>::default() };
+    let tls = ClientTls::new(options).expect("good files");
+    let client = client_with(tls.clone());
+    for running in &servers {
+        works(&client, running).await;
+    }
+    std::fs::write(&trust, pem(&new)).expect("a file");
+    assert!(matches!(tls.refresh(), Some(Ok(()))));
+    fails(&client, &servers[0]).await;
+    works(&client, &servers[1]).await;
 }

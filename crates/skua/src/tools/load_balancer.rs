@@ -47,7 +47,11 @@ pub(crate) fn print_host(service: &str) -> anyhow::Result<()> {
 }
 
 /// An IPv6 address has brackets, so that a port can follow.
-async fn host_of(tls: &ClientTls, server: &str, service: &str) -> anyhow::Result<String> {
+async fn host_of(
+    tls: &std::sync::Arc<ClientTls>,
+    server: &str,
+    service: &str,
+) -> anyhow::Result<String> {
     let read = |name| {
         std::fs::read_to_string(Path::new(SERVICE_ACCOUNT_DIR).join(name))
             .context(SERVICE_ACCOUNT_DIR)
