@@ -76,6 +76,10 @@ impl User {
         [(&self.password, false)].into_iter().chain(secondary).filter(|it| !it.0.is_public())
     }
 
+    fn is_super(&self) -> bool {
+        self.kind == UserType::Super
+    }
+
     pub fn has_secondary(&self) -> bool {
         self.secondary.is_some()
     }
@@ -192,6 +196,8 @@ pub struct AclTable {
     /// The first version above 0. A master that has lost its ACL table begins with another one.
     pub origin: i64,
     users: RedBlackTreeMapSync<String, User>,
+    /// The number of super users among them.
+    super_users: usize,
     /// By the user's name.
     policies: RedBlackTreeMapSync<String, Vec<Policy>>,
 }
@@ -211,6 +217,21 @@ fn is_blank(text: Option<&str>) -> bool {
 impl AclTable {
     pub fn user(&self, name: &str) -> Option<&User> {
         self.users.get(name)
+    }
+
+    /// Returns true if a super user with another name exists.
+    pub fn has_other_administrator(&self, name: &str) -> bool {
+        self.super_users > usize::from(self.user(name).is_some_and(User::is_super))
+    }
+
+    /// Adds, replaces or removes a user.
+    fn set_user(&mut self, name: &str, user: Option<User>) {
+        self.super_users -= usize::from(self.user(name).is_some_and(User::is_super));
+        self.super_users += usize::from(user.as_ref().is_some_and(User::is_super));
+        match user {
+            Some(user) => self.users.insert_mut(name.to_owned(), user),
+            None => drop(self.users.remove_mut(name)),
+        }
     }
 
     /// The number of users.
@@ -241,7 +262,7 @@ impl AclTable {
                 (known.password, known.secondary) = (user.password, user.secondary);
             }
             Some(_) => {}
-            None => self.users.insert_mut(user.name.clone(), user),
+            None => self.set_user(&user.name.clone(), Some(user)),
         }
         self
     }
@@ -255,11 +276,8 @@ impl AclTable {
 
     /// Makes a user and its rules the same as in `from`. Removes the user if `from` lacks it.
     pub fn copy_user(&mut self, name: &str, from: &Self) {
-        self.users.remove_mut(name);
+        self.set_user(name, from.user(name).cloned());
         self.policies.remove_mut(name);
-        if let Some(user) = from.user(name) {
-            self.users.insert_mut(name.to_owned(), user.clone());
-        }
         if let Some(rules) = from.policies.get(name) {
             self.policies.insert_mut(name.to_owned(), rules.clone());
         }
@@ -340,8 +358,7 @@ impl AclTable {
         if kind == Some(UserType::Super) && !self.is_super(by)? {
             return Err(AclTableError::MakeSuper);
         }
-        let mut acl_table = self.clone();
-        let user = acl_table.users.get_mut(name).ok_or(AclTableError::NoUser)?;
+        let mut user = self.user(name).ok_or(AclTableError::NoUser)?.clone();
         if user.kind == UserType::Super && !self.is_super(by)? {
             return Err(AclTableError::UpdateSuper);
         }
@@ -365,6 +382,8 @@ impl AclTable {
         if let Some(status) = info.user_status.as_deref().and_then(UserStatus::from_name) {
             user.status = status;
         }
+        let mut acl_table = self.clone();
+        acl_table.set_user(name, Some(user));
         Ok(acl_table)
     }
 
@@ -378,7 +397,7 @@ impl AclTable {
             return Err(AclTableError::UpdateSuper);
         }
         let mut acl_table = self.clone();
-        acl_table.users.remove_mut(name);
+        acl_table.set_user(name, None);
         acl_table.policies.remove_mut(name);
         Ok(acl_table)
     }

@@ -41,6 +41,17 @@ impl WhiteList {
     }
 }
 
+/// When the account that brokers use is also an administrator's.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum BrokerAccountIsAdmin {
+    #[default]
+    Never,
+    /// Otherwise nobody could manage the users.
+    WhileOnlySuperUser,
+    /// It is the first user, as in RocketMQ's guide.
+    Always,
+}
+
 /// The checks that a role makes.
 #[derive(Clone, Debug, Default)]
 pub struct AuthorizerOptions {
@@ -53,9 +64,8 @@ pub struct AuthorizerOptions {
     pub authorization_white: WhiteList,
     /// The account that brokers sign with (`innerClientAuthenticationCredentials`).
     pub brokers: Option<Credentials>,
-    /// True if the brokers' account is the only administrator. Then it may do everything. With ACL 1.0
-    /// the lists decide this.
-    pub broker_account_is_admin: bool,
+    /// When the brokers' account may do everything. With ACL 1.0 the lists decide this.
+    pub broker_account_is_admin: BrokerAccountIsAdmin,
     /// Further addresses of this server, for example behind port forwarding.
     pub addresses: Vec<SocketAddr>,
     /// Brokers and administrators must add a [binding](crate::binding) to their requests.
@@ -727,10 +737,13 @@ impl Authorizer {
     pub fn is_of_brokers_alone(&self, name: &str) -> bool {
         let rules = &self.rules;
         rules.brokers.as_ref().is_some_and(|brokers| brokers.access_key() == name)
-            && if rules.plain {
-                self.plain.load().has_other_administrator(name)
-            } else {
-                !rules.broker_account_is_admin
+            && match rules.broker_account_is_admin {
+                _ if rules.plain => self.plain.load().has_other_administrator(name),
+                BrokerAccountIsAdmin::Never => true,
+                BrokerAccountIsAdmin::WhileOnlySuperUser => {
+                    self.acl_table.load().has_other_administrator(name)
+                }
+                BrokerAccountIsAdmin::Always => false,
             }
     }
 

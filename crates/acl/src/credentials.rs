@@ -33,7 +33,10 @@ pub struct Credentials {
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialsError {
     /// The parser's own text is left out, because it may quote the secret.
-    #[error("accepted is a JSON object with the strings accessKey and secretKey; see column {0}")]
+    #[error(
+        "accepted is a JSON object with the strings accessKey and secretKey. It may also have \
+         secondarySecretKey, securityToken and certificate; see column {0}"
+    )]
     Json(usize),
     #[error(
         "secretKey is the name of a variable that nothing has replaced: write ${{NAME}}, and set the variable NAME"
@@ -46,7 +49,7 @@ pub enum CredentialsError {
 }
 
 #[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct RawCredentials {
     access_key: Option<String>,
     secret_key: Option<String>,
@@ -54,6 +57,9 @@ struct RawCredentials {
     secondary_secret_key: Option<String>,
     #[serde(default)]
     certificate: bool,
+    /// Java's `SessionCredentials` has this field, but no server uses it.
+    #[serde(rename = "signature")]
+    _signature: Option<String>,
 }
 
 impl Credentials {
@@ -234,7 +240,10 @@ mod tests {
 
     #[test]
     fn half_an_account_is_none() {
-        for text in [r#"{"accessKey":"me"}"#, r#"{"accessKey":"","secretKey":"x"}"#, "{}", "x"] {
+        let misspelt = r#"{"accessKey":"me","secretKey":"x","secondarySecret":"y"}"#;
+        for text in
+            [r#"{"accessKey":"me"}"#, r#"{"accessKey":"","secretKey":"x"}"#, "{}", "x", misspelt]
+        {
             assert!(Credentials::from_json(text).is_err(), "{text}");
         }
     }

@@ -28,8 +28,8 @@ pub use acl_table::{
 };
 pub use attestation::{AttestationSigner, SignerAttestation};
 pub use authorizer::{
-    AuthCheckKind, AuthError, AuthorizedRequest, Authorizer, AuthorizerOptions, Principal,
-    RequestOrigin, Signer, WhiteList,
+    AuthCheckKind, AuthError, AuthorizedRequest, Authorizer, AuthorizerOptions,
+    BrokerAccountIsAdmin, Principal, RequestOrigin, Signer, WhiteList,
 };
 pub use cluster_keys::{ClusterKeys, ClusterKeysError};
 pub use credentials::{Credentials, CredentialsError};

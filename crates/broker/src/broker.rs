@@ -199,7 +199,7 @@ impl Broker {
         let pop = PopState::new(revive_topic, revive_queues, budget);
 
         let users = &tables.users;
-        let authorizer = users::authorizer_rules(&settings, &users.acl_table().load(), address)?;
+        let authorizer = users::authorizer_rules(&settings, address)?;
         let authorizer = Arc::new(Authorizer::new(authorizer, users.acl_table().clone()));
         let identity = BrokerIdentity {
             name: broker.broker_name.clone(),

@@ -13,8 +13,8 @@ use std::sync::{Arc, Mutex};
 use arc_swap::ArcSwap;
 use serde::Deserialize;
 use skua_acl::{
-    AclTable, AclTableError, AuthorizerOptions, Credentials, CredentialsError, User, UserType,
-    WhiteList, is_placeholder,
+    AclTable, AclTableError, AuthorizerOptions, BrokerAccountIsAdmin, Credentials,
+    CredentialsError, User, UserType, WhiteList, is_placeholder,
 };
 use skua_config::{AuthConfig, Settings};
 use skua_protocol::sync::lock;
@@ -294,22 +294,14 @@ pub fn configured_users(config: &AuthConfig) -> Result<AclTable, UsersError> {
     Ok(acl_table)
 }
 
-/// Whether the account that brokers use is also an administrator's. True if it is the first user,
-/// as in RocketMQ's guide, or if no other user may do everything.
-pub fn broker_account_is_admin(
-    config: &AuthConfig,
-    acl_table: &AclTable,
-) -> Result<bool, UsersError> {
-    let Some(inner) = inner_credentials(config)? else { return Ok(false) };
-    let is = |user: &User| user.name == inner.access_key();
-    let is_first = configured_users(&AuthConfig {
-        inner_client_authentication_credentials: None,
-        ..config.clone()
-    })?
-    .users(None)
-    .any(is);
-    let is_only = !acl_table.users(None).any(|user| user.kind == UserType::Super && !is(user));
-    Ok(is_first || is_only)
+/// When the account that brokers use is also an administrator's.
+pub fn broker_account_is_admin(config: &AuthConfig) -> Result<BrokerAccountIsAdmin, UsersError> {
+    let Some(inner) = inner_credentials(config)? else { return Ok(BrokerAccountIsAdmin::Never) };
+    let first = AuthConfig { inner_client_authentication_credentials: None, ..config.clone() };
+    Ok(match configured_users(&first)?.user(inner.access_key()) {
+        Some(_) => BrokerAccountIsAdmin::Always,
+        None => BrokerAccountIsAdmin::WhileOnlySuperUser,
+    })
 }
 
 fn given(text: Option<&str>) -> Option<&str> {
@@ -319,7 +311,6 @@ fn given(text: Option<&str>) -> Option<&str> {
 /// Returns the broker's access control settings. Others reach the broker at `address`.
 pub(crate) fn authorizer_rules(
     settings: &Settings,
-    acl_table: &AclTable,
     address: SocketAddr,
 ) -> Result<AuthorizerOptions, UsersError> {
     let auth = &settings.auth;
@@ -332,7 +323,7 @@ pub(crate) fn authorizer_rules(
         authorization: auth.authorization_enabled,
         authorization_white: white(&auth.authorization_whitelist),
         brokers: inner_credentials(auth)?,
-        broker_account_is_admin: broker_account_is_admin(auth, acl_table)?,
+        broker_account_is_admin: broker_account_is_admin(auth)?,
         addresses: own_addresses(auth, address),
         bound_only: auth.bound_signatures_only,
         report_only: auth.access_control_report_only,

@@ -52,7 +52,7 @@ impl AclTable {
             };
             let user = User { status, ..User::new(name, password, kind) };
             let user = user.with_secondary(info.secondary_password.as_deref());
-            acl_table.users.insert_mut(name.clone(), user);
+            acl_table.set_user(name, Some(user));
         }
         for info in &stored.acls {
             let name = info.subject.as_deref().and_then(subject_name);

@@ -148,11 +148,31 @@ fn the_brokers_account_may_do_what_brokers_do() {
         let administers = ["USER", "ACL", "UPDATE_BROKER", "CREATE_TOPIC", "DELETE"];
         assert!(administers.iter().all(|word| !name.contains(word)), "{name}");
     }
-    // If this account is the only administrator, it keeps all rights.
-    let shared = AuthorizerOptions { broker_account_is_admin: true, ..rules() };
+    // If this account is the first user, it keeps all rights.
+    let broker_account_is_admin = skua_acl::BrokerAccountIsAdmin::Always;
+    let shared = AuthorizerOptions { broker_account_is_admin, ..rules() };
     let mut request = request(RequestCode::AuthListUser);
     inner().sign(&mut request);
     assert_eq!(say(&self::authorizer(shared), &request, NOW), Ok(Signer::Administrator));
+}
+
+#[test]
+fn the_account_of_brokers_administers_only_while_no_other_super_user_exists() {
+    let alone = AclTable::default().with_user(inner().user());
+    let users = Arc::new(ArcSwap::from_pointee(alone.clone()));
+    let broker_account_is_admin = skua_acl::BrokerAccountIsAdmin::WhileOnlySuperUser;
+    let options = AuthorizerOptions { broker_account_is_admin, ..rules() };
+    let authorizer = Authorizer::new(options, users.clone());
+    let mut request = request(RequestCode::AuthListUser);
+    inner().sign(&mut request);
+    assert_eq!(say(&authorizer, &request, NOW), Ok(Signer::Administrator));
+    // A new replica gets the administrator from its master.
+    let mut copied = alone.clone();
+    copied.copy_user("admin", &alone.with_user(admin().user()));
+    users.store(Arc::new(copied.clone()));
+    assert!(matches!(say(&authorizer, &request, NOW), Err(AuthError::NotOfBrokers { .. })));
+    users.store(Arc::new(copied.delete_user("admin", None).expect("deleted")));
+    assert_eq!(say(&authorizer, &request, NOW), Ok(Signer::Administrator));
 }
 
 #[test]

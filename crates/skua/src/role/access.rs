@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context, bail};
 use skua_acl::plain::{PlainAcl, file::FILE_LEN_MAX};
 use skua_acl::{AclTable, Authorizer};
-use skua_broker::{Broker, broker_account_is_admin, configured_users};
+use skua_broker::{Broker, configured_users};
 use skua_config::{BrokerRole, Settings};
 
 use crate::security::read_cluster_keys;
@@ -65,7 +65,7 @@ pub(crate) fn start_authorizer(
         );
     } else if is_enabled
         && !settings.broker.acl_enable
-        && broker_account_is_admin(auth, &broker.acl_table().load())?
+        && authorizer.brokers().is_some_and(|it| !authorizer.is_of_brokers_alone(it.access_key()))
     {
         tracing::warn!(
             "innerClientAuthenticationCredentials is an administrator's account: give brokers one of \

@@ -87,8 +87,10 @@ impl Accounts {
             authentication: true,
             brokers: Some(brokers),
             // Without a first user, brokers check the signatures of administrators.
-            broker_account_is_admin: auth.init_authentication_user.is_some()
-                && broker_account_is_admin(auth, &acl_table)?,
+            broker_account_is_admin: match auth.init_authentication_user {
+                Some(_) => broker_account_is_admin(auth)?,
+                None => skua_acl::BrokerAccountIsAdmin::Never,
+            },
             ..AuthorizerOptions::default()
         };
         Ok(Self::Known(Box::new(Authorizer::new(
