@@ -49,6 +49,11 @@ impl MemoryBudget {
         self.part(16, 5 * MIB, 128 * MIB)
     }
 
+    /// The messages in one answer to a query by key. Clients refuse frames of 16 MiB.
+    pub fn key_query_answer(self) -> usize {
+        self.part(64, MIB, 12 * MIB)
+    }
+
     /// The cache for old parts of the commit log.
     pub fn block_cache(self) -> usize {
         self.part(32, MIB, 16 * MIB)

@@ -28,8 +28,6 @@ const MESSAGES_PER_READ_MAX: usize = 256;
 const LINKS_PER_READ_MAX: usize = 8;
 /// A search by key asks this many indexes at a time, and leaves the other calls to consumers.
 const CONCURRENT_SEARCHES_MAX: usize = 8;
-/// The most bytes that a search by key returns.
-const RESULT_BYTES_MAX: usize = 2 << 20;
 
 /// A record of a queue.
 #[derive(Clone, Debug)]
@@ -469,8 +467,11 @@ impl MessageLookup {
                     let hits: Vec<_> = entries(segment, &page).filter(matches).collect();
                     for hit in hits.into_iter().rev() {
                         len += hit.bytes.len();
+                        if !found.is_empty() && len > query.len_max {
+                            return Ok(found);
+                        }
                         found.insert(hit.position, Bytes::copy_from_slice(hit.bytes));
-                        if found.len() >= query.count || len >= RESULT_BYTES_MAX {
+                        if found.len() >= query.count {
                             return Ok(found);
                         }
                     }

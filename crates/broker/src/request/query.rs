@@ -33,7 +33,9 @@ pub(crate) fn by_key(call: &RequestContext<'_>, request: Command) -> HandlerOutc
     let user = RetryUser::of(broker, &request, &header.topic, || sender(&**peer, &request));
     let records = || found.messages.iter().filter_map(|bytes| Record::parse(bytes).ok());
     // A message with this unique id is local, so its copies are not worth a search through all months.
+    let len_left = query.len_max.saturating_sub(found.messages.iter().map(|it| it.len()).sum());
     let has_all = found.messages.len() >= query.count
+        || len_left == 0
         || records().any(|record| record.properties().get(UNIQ_KEY) == Some(query.key));
     let first = records().next().map(|first| PhysicalOffset(first.physical_offset() as u64));
     let before = broker.store.min_physical_offset().min(first.unwrap_or(PhysicalOffset(u64::MAX)));
@@ -44,7 +46,8 @@ pub(crate) fn by_key(call: &RequestContext<'_>, request: Command) -> HandlerOutc
     let broker = broker.clone();
     Ok(ServiceOutcome::Later(Box::pin(async move {
         let query = query_of(&broker, &header);
-        let query = KeyQuery { count: query.count - found.messages.len(), ..query };
+        let query =
+            KeyQuery { count: query.count - found.messages.len(), len_max: len_left, ..query };
         match tiered.find_by_key(query, before).await {
             Ok(older) => {
                 found.messages.splice(..0, older);
@@ -75,6 +78,7 @@ fn query_of<'a>(broker: &Broker, header: &'a QueryMessage) -> KeyQuery<'a> {
         key: &header.key,
         kind,
         count: usize::try_from(count).unwrap_or(0),
+        len_max: broker.runtime.memory().key_query_answer(),
         begin: Millis(header.begin_timestamp),
         end: Millis(header.end_timestamp),
     }

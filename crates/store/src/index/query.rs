@@ -36,6 +36,8 @@ pub struct KeyQuery<'a> {
     pub kind: KeyKind,
     /// Maximum number of messages.
     pub count: usize,
+    /// Maximum bytes of the messages. The first one may be longer.
+    pub len_max: usize,
     /// First and last store time, both included.
     pub begin: Millis,
     pub end: Millis,

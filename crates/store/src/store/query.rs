@@ -10,8 +10,6 @@ use super::Store;
 use crate::error::ReadError;
 use crate::index::{KeyQuery, KeyQueryResult, key_hash};
 
-/// Maximum bytes of messages in an answer, because clients refuse frames of 16 MiB.
-const RESULT_BYTES_MAX: usize = 12 << 20;
 /// Maximum number of messages read for one search, because messages with other keys can have the same
 /// hash.
 const SCANNED_MESSAGES_MAX: usize = 4_096;
@@ -46,7 +44,7 @@ impl Store {
                 return Ok(false);
             }
             if let Some(message) = self.matching(query, offset)? {
-                if !found.is_empty() && bytes + message.len() > RESULT_BYTES_MAX {
+                if !found.is_empty() && bytes + message.len() > query.len_max {
                     return Ok(false);
                 }
                 bytes += message.len();

@@ -85,6 +85,14 @@ fn an_index_file_that_begins_in_the_future_finds_new_messages() {
     append(&store, NOW);
     dispatch_all(&store);
     let (begin, end) = (NOW.plus(-1000), NOW.plus(1000));
-    let query = KeyQuery { topic: "TopicA", key: "k", kind: KeyKind::Key, count: 8, begin, end };
+    let query = KeyQuery {
+        topic: "TopicA",
+        key: "k",
+        kind: KeyKind::Key,
+        count: 8,
+        len_max: 12 << 20,
+        begin,
+        end,
+    };
     assert_eq!(store.find_by_key(&query, NOW).expect("readable").messages.len(), 1);
 }

@@ -330,6 +330,7 @@ fn run(seed: u64) -> bool {
             key: &key,
             kind: KeyKind::Key,
             count: 10,
+            len_max: 12 << 20,
             begin: Millis(0),
             end: Millis(i64::MAX),
         };

@@ -109,8 +109,15 @@ fn queues_index_and_timer_fit_a_log_that_was_cut() {
                 let key = format!("K{number}");
                 let topic = if number % 3 == 0 { TIMER_TOPIC } else { "T" };
                 let (begin, end) = (Millis(0), Millis(i64::MAX));
-                let query =
-                    KeyQuery { topic, key: &key, kind: KeyKind::Key, count: 64, begin, end };
+                let query = KeyQuery {
+                    topic,
+                    key: &key,
+                    kind: KeyKind::Key,
+                    count: 64,
+                    len_max: 12 << 20,
+                    begin,
+                    end,
+                };
                 let found = store.find_by_key(&query, NOW).expect("readable").messages.len();
                 assert_eq!(found, usize::from(is_there(&number)), "{key}");
             }

@@ -53,7 +53,7 @@ fn index_files(root: &Path) -> Vec<Vec<u8>> {
 
 fn any_time(topic: &str, kind: KeyKind, key: &str, store: &Store) -> Vec<i64> {
     let (begin, end) = (Millis(0), Millis(i64::MAX));
-    let query = KeyQuery { topic, key, kind, count: 64, begin, end };
+    let query = KeyQuery { topic, key, kind, count: 64, len_max: 12 << 20, begin, end };
     let found = store.find_by_key(&query, NOW).expect("readable");
     let offset = |bytes: &bytes::Bytes| Record::parse(bytes).expect("whole").physical_offset();
     found.messages.iter().map(offset).collect()
@@ -142,8 +142,15 @@ fn times_bound_a_search_and_the_count_takes_the_newest() {
     };
     let (begin, end) = (time(all[1]), time(all[3]));
     let query = |count, begin, end| {
-        let query =
-            KeyQuery { topic: "TopicA", key: "TagA", kind: KeyKind::Tag, count, begin, end };
+        let query = KeyQuery {
+            topic: "TopicA",
+            key: "TagA",
+            kind: KeyKind::Tag,
+            count,
+            len_max: 12 << 20,
+            begin,
+            end,
+        };
         let found = store.find_by_key(&query, NOW).expect("readable").messages;
         let offset = |bytes: &bytes::Bytes| Record::parse(bytes).expect("whole").physical_offset();
         found.iter().map(offset).collect::<Vec<_>>()

@@ -252,6 +252,7 @@ async fn read(world: &Arc<World>) -> Option<bool> {
         key: "k",
         kind: KeyKind::Key,
         count: 64,
+        len_max: 12 << 20,
         begin: START,
         end: START.plus(100),
     };
