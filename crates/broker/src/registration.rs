@@ -9,7 +9,6 @@ use skua_protocol::body::{
     TopicConfigSerializeWrapper,
 };
 use skua_protocol::command::VERSION;
-use skua_protocol::frame::FRAME_LEN_MAX;
 use skua_protocol::json;
 use skua_protocol::record::body_crc;
 use skua_protocol::request::{RegisterBroker, UnregisterBroker};
@@ -20,8 +19,9 @@ use crate::static_topics::StaticTopics;
 use crate::tables::MetadataTables;
 use crate::topic_table::Topic;
 
-/// A longer registration is compressed, whatever the configuration says.
-const UNCOMPRESSED_LEN_MAX: usize = FRAME_LEN_MAX / 2;
+/// A longer registration is compressed, whatever the configuration says. The plain form needs much more
+/// memory, and the smallest name server can read this length.
+const UNCOMPRESSED_LEN_MAX: usize = 1 << 20;
 /// No topic has fewer bytes in a plain registration.
 const ENCODED_TOPIC_LEN_MIN: usize = 140;
 
@@ -117,7 +117,6 @@ impl EncodedRegisterBody {
             },
         };
         let plain = may_be_plain.then(|| json::to_vec(&body));
-        // Name servers close the connection if a frame is too long.
         let plain = plain.filter(|plain| plain.len() <= UNCOMPRESSED_LEN_MAX);
         let compressed = plain.is_none();
         let body = plain.unwrap_or_else(|| body.encode_compressed(VERSION));

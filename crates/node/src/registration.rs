@@ -13,7 +13,8 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use skua_broker::{RecentDeletions, Registration};
 use skua_protocol::json;
 use skua_protocol::request::{
-    GetKvConfig, QueryDataVersion, QueryDataVersionResponse, RegisterBrokerResponse,
+    GetKvConfig, QueryDataVersion, QueryDataVersionResponse, REGISTRATION_MEMORY_FIELD,
+    RegisterBrokerResponse,
 };
 use skua_protocol::service::BoxFuture;
 use skua_protocol::sync::lock;
@@ -79,6 +80,27 @@ struct NameServer {
     wants_all: AtomicBool,
     /// The last registration succeeded.
     registered: AtomicBool,
+    /// Its memory for the topics of this broker, as it has told last. RocketMQ tells none.
+    memory: AtomicU64,
+}
+
+impl NameServer {
+    /// Sends a request about the broker's topics, and notes the memory that the answer gives them.
+    async fn call(&self, mut request: Command, parts: &NodeParts) -> anyhow::Result<Command> {
+        request
+            .fields
+            .set(REGISTRATION_MEMORY_FIELD, parts.broker.registration_memory().to_string());
+        let answer = parts.client.call(&self.addr, request, RPC_TIMEOUT_MS).await?;
+        anyhow::ensure!(
+            answer.code == ResponseCode::Success as i32,
+            "it answered {}: {}",
+            answer.code,
+            answer.remark.as_deref().unwrap_or("")
+        );
+        let memory = answer.fields.get(REGISTRATION_MEMORY_FIELD).and_then(|it| it.parse().ok());
+        self.memory.store(memory.unwrap_or(u64::MAX), Ordering::Relaxed);
+        Ok(answer)
+    }
 }
 
 enum RegistrationScope {
@@ -116,6 +138,11 @@ impl RegistrationStatus {
         let servers = self.servers.load();
         let registered = servers.iter().filter(|server| server.registered.load(Ordering::Relaxed));
         (registered.count(), servers.len())
+    }
+
+    fn least_memory(&self) -> u64 {
+        let servers = self.servers.load();
+        servers.iter().map(|it| it.memory.load(Ordering::Relaxed)).min().unwrap_or(u64::MAX)
     }
 
     fn addrs(&self) -> Vec<String> {
@@ -161,6 +188,7 @@ impl NameServerLinks {
                 addr,
                 wants_all: AtomicBool::new(true),
                 registered: AtomicBool::new(false),
+                memory: AtomicU64::new(u64::MAX),
             });
             let (jobs, queue) = mpsc::channel(QUEUED_REGISTRATIONS_MAX);
             let (reached, notices) = (self.reached.clone(), self.notices.clone());
@@ -410,7 +438,7 @@ async fn tell(
         let is_whole = !matches!(job.content, RegistrationScope::Changes);
         let may_skip = matches!(job.content, RegistrationScope::EverythingIfChanged);
         let is_known = (may_skip || is_whole && announced.is_some())
-            && has_version(&server.addr, &job, &parts).await;
+            && has_version(&server, &job, &parts).await;
         let has_entries = is_known && announced == job.deletions;
         if is_whole && !has_entries {
             parts.name_servers.resets.send_replace(());
@@ -420,7 +448,7 @@ async fn tell(
             has_entries || notices.announce(&server.addr, deletions).await
         };
         let register = async {
-            if is_known && may_skip { Ok(()) } else { tell_one(&server.addr, &job, &parts).await }
+            if is_known && may_skip { Ok(()) } else { tell_one(&server, &job, &parts).await }
         };
         let (told, is_announced) = tokio::join!(biased; register, announce);
         // A registration of changes can hide a restart, so the next whole one checks the entries.
@@ -429,6 +457,7 @@ async fn tell(
         let well = told.is_ok();
         may_hurry |= well;
         server.registered.store(well, Ordering::Relaxed);
+        parts.broker.set_name_server_memory(reached.least_memory());
         parts.registrations.has_failed.store(reached.counts().0 == 0, Ordering::Relaxed);
         reached.has_registered.fetch_or(well, Ordering::Relaxed);
         if was_well.replace(well) != Some(well) {
@@ -452,7 +481,7 @@ async fn probe(addr: &str, parts: &NodeParts) -> bool {
 }
 
 /// Whether the name server has this version of the topics. The question also counts as a heartbeat.
-async fn has_version(addr: &str, job: &RegistrationJob, parts: &NodeParts) -> bool {
+async fn has_version(server: &NameServer, job: &RegistrationJob, parts: &NodeParts) -> bool {
     let Some(Registration { header, version, .. }) = job.registration.as_deref() else {
         return false;
     };
@@ -462,23 +491,21 @@ async fn has_version(addr: &str, job: &RegistrationJob, parts: &NodeParts) -> bo
         cluster_name: header.cluster_name.clone(),
         broker_id: header.broker_id,
     };
-    let asked = parts.client.request_with_body(addr, &query, json::to_vec(version), RPC_TIMEOUT_MS);
-    matches!(asked.await, Ok((QueryDataVersionResponse { changed: false }, _)))
+    let answer =
+        server.call(Command::request(&query).with_body(json::to_vec(version)), parts).await;
+    answer.is_ok_and(|it| matches!(it.header(), Ok(QueryDataVersionResponse { changed: false })))
 }
 
-async fn tell_one(addr: &str, job: &RegistrationJob, parts: &NodeParts) -> anyhow::Result<()> {
-    let NodeParts { runtime, broker, client, role, .. } = parts;
+async fn tell_one(
+    server: &NameServer,
+    job: &RegistrationJob,
+    parts: &NodeParts,
+) -> anyhow::Result<()> {
+    let NodeParts { runtime, broker, role, .. } = parts;
     let Some(Registration { header, body, .. }) = job.registration.as_deref() else {
         return Ok(());
     };
-    let request = Command::request(header).with_body(body.clone());
-    let answer = client.call(addr, request, RPC_TIMEOUT_MS).await?;
-    anyhow::ensure!(
-        answer.code == ResponseCode::Success as i32,
-        "it answered {}: {}",
-        answer.code,
-        answer.remark.as_deref().unwrap_or("")
-    );
+    let answer = server.call(Command::request(header).with_body(body.clone()), parts).await?;
     if let Ok(RegisterBrokerResponse { master_addr, ha_server_addr, .. }) = answer.header()
         // A name server with old data may still name this broker as the master.
         && master_addr.as_ref() != Some(&header.broker_addr)

@@ -111,6 +111,16 @@ impl Broker {
         }
     }
 
+    /// The bytes of memory that the topics need at a name server, at most.
+    pub fn registration_memory(&self) -> u64 {
+        self.tables.quota.registration_memory()
+    }
+
+    /// Takes the memory that the smallest name server has for the topics of this broker.
+    pub fn set_name_server_memory(&self, bytes: u64) {
+        self.tables.quota.set_name_server_memory(bytes);
+    }
+
     /// Registers again, because a name server has removed this broker.
     pub fn register_again(&self) {
         drop(self.scheduler().register_all());

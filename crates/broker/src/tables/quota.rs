@@ -11,6 +11,7 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use skua_acl::UserType;
 use skua_protocol::body::{SubscriptionGroupConfig, TopicConfig};
@@ -38,6 +39,8 @@ const FULL_DISK_ALLOWANCE: u64 = 4 << 20;
 const QUEUE_BYTES: usize = 512;
 /// All topics must fit into one registration, even if their text cannot be compressed.
 const REGISTRATION_LEN_MAX: u64 = (FRAME_LEN_MAX - (1 << 20)) as u64;
+/// A name server needs at most this many bytes of memory for each byte that a registration is counted with.
+const NAME_SERVER_MEMORY_FACTOR: u64 = 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Table {
@@ -178,10 +181,10 @@ pub enum TableQuotaError {
     },
     #[error(
         "the registration of this broker at a name server has no room for {name}: its topics take {taken} \
-         bytes of at most {REGISTRATION_LEN_MAX}, and {own} of them are of {owner}. Delete topics, or use \
-         another broker"
+         bytes of at most {limit}, and {own} of them are of {owner}. Delete topics, or {}",
+        if *.limit < REGISTRATION_LEN_MAX { "give the name servers more memory" } else { "use another broker" }
     )]
-    Registration { name: String, owner: QuotaOwner, taken: u64, own: u64 },
+    Registration { name: String, owner: QuotaOwner, taken: u64, own: u64, limit: u64 },
     #[error("the disk is full, and {0} has used up its share of the rest with changes of tables")]
     DiskFull(QuotaOwner),
 }
@@ -312,11 +315,27 @@ pub(crate) struct TableQuota {
     pub budget: MemoryBudget,
     /// No other lock is taken while this one is held.
     charges: Mutex<Charges>,
+    /// The longest registration that all name servers can take.
+    registration_len_max: AtomicU64,
 }
 
 impl TableQuota {
     pub(crate) fn new(budget: MemoryBudget) -> Self {
-        Self { budget, charges: Mutex::default() }
+        let registration_len_max = AtomicU64::new(REGISTRATION_LEN_MAX);
+        Self { budget, charges: Mutex::default(), registration_len_max }
+    }
+
+    pub(crate) fn registration_memory(&self) -> u64 {
+        lock(&self.charges).registration.taken * NAME_SERVER_MEMORY_FACTOR
+    }
+
+    pub(crate) fn set_name_server_memory(&self, bytes: u64) {
+        let len = (bytes / NAME_SERVER_MEMORY_FACTOR).clamp(1, REGISTRATION_LEN_MAX);
+        self.registration_len_max.store(len, Ordering::Relaxed);
+    }
+
+    fn registration_len_max(&self) -> u64 {
+        self.registration_len_max.load(Ordering::Relaxed)
     }
 
     /// Counts the changes of a record that this broker writes or applies.
@@ -378,7 +397,8 @@ impl TableQuota {
             let (limit, _) = self.limit(table, store);
             lock(&self.charges).pool(table).taken * 100 / limit
         };
-        let of_registration = lock(&self.charges).registration.taken * 100 / REGISTRATION_LEN_MAX;
+        let of_registration =
+            lock(&self.charges).registration.taken * 100 / self.registration_len_max();
         percent(Table::Topics).max(percent(Table::Locks)).max(of_registration)
     }
 }
@@ -445,13 +465,17 @@ impl<'a> TableWriter<'a> {
             registered +=
                 (entry.registered as u64).saturating_sub(old.map_or(0, |old| old.registered));
         }
-        // A longer registration would take all routes away, so this limit also holds for super users.
+        // A longer registration would take all routes away, so super users have a limit, too. Only a
+        // frame limits them, because a name server's estimate is careful.
         let all = &charges.registration;
-        let fits = all.has_room(REGISTRATION_LEN_MAX, owner, registered)
-            || is_super && all.taken + registered <= REGISTRATION_LEN_MAX;
+        let len_max =
+            if is_super { REGISTRATION_LEN_MAX } else { tables.quota.registration_len_max() };
+        let fits = all.has_room(len_max, owner, registered)
+            || is_super && all.taken + registered <= len_max;
         if registered > 0 && !fits {
             let (name, taken, own) = (names::shown(first.name), all.taken, all.of(owner));
-            return Err(TableQuotaError::Registration { name, owner: owner.clone(), taken, own });
+            let owner = owner.clone();
+            return Err(TableQuotaError::Registration { name, owner, taken, own, limit: len_max });
         }
         let pool = charges.pool(first.table);
         if growth == 0 || is_super || pool.has_room(limit, owner, growth) {

@@ -8,7 +8,8 @@ use skua_protocol::body::{
 };
 use skua_protocol::request::{
     BrokerHeartbeat, ForgetBroker, GetBrokerMemberGroup, QueryDataVersion,
-    QueryDataVersionResponse, RegisterBroker, RegisterBrokerResponse, UnregisterBroker,
+    QueryDataVersionResponse, REGISTRATION_MEMORY_FIELD, RegisterBroker, RegisterBrokerResponse,
+    UnregisterBroker,
 };
 use skua_protocol::service::{Peer, ServiceOutcome};
 use skua_protocol::{Command, Millis, json};
@@ -33,7 +34,7 @@ pub(crate) fn register(
     let body = &request.body;
     if body.len() <= INLINE_BODY_LEN_MAX && !RegisterBrokerBody::is_compressed(body) {
         let read = read_registration(&namesrv, &request, peer);
-        return reply(read.and_then(|read| take(&namesrv, namesrv.state(), read, now)));
+        return reply(read.and_then(|read| take(&namesrv, namesrv.state(), &request, read, now)));
     }
     // If the connection ends before the body is read, the broker must not be registered.
     namesrv.state().pending_registrations.begin(peer.id());
@@ -43,7 +44,7 @@ pub(crate) fn register(
         if !state.pending_registrations.end(peer.id()) {
             return Ok(Command::success());
         }
-        take(namesrv, state, read?, now)
+        take(namesrv, state, &request, read?, now)
     })
 }
 
@@ -105,6 +106,7 @@ fn crc32(body: &[u8]) -> u32 {
 fn take(
     namesrv: &Namesrv,
     mut state: MutexGuard<'_, NamesrvState>,
+    request: &Command,
     registration: Registration,
     now: Millis,
 ) -> HandlerResult {
@@ -158,11 +160,21 @@ fn take(
             return Err(RequestError::Unregistrable);
         }
     }
-    let answer = Command::success().with_header(&header);
+    let answer = with_memory(namesrv, request, Command::success().with_header(&header));
     Ok(match order_conf {
         Some(table) => answer.with_body(json::to_vec(&table)),
         None => answer,
     })
+}
+
+/// Tells a broker of Skua how far its topics may grow, so that it can still register after a restart of
+/// this name server.
+fn with_memory(namesrv: &Namesrv, request: &Command, mut answer: Command) -> Command {
+    if let Some(Ok(used)) = request.fields.get(REGISTRATION_MEMORY_FIELD).map(str::parse::<usize>) {
+        let limit = used.saturating_add(namesrv.state().routes.free_memory_per_broker());
+        answer.fields.set(REGISTRATION_MEMORY_FIELD, limit.min(namesrv.body_memory).to_string());
+    }
+    answer
 }
 
 pub(crate) fn unregister(namesrv: &Namesrv, request: &Command, now: Millis) -> HandlerResult {
@@ -210,6 +222,7 @@ pub(crate) fn query_data_version(
     drop(state);
     let changed = known.is_none() || known != asked;
     let answer = Command::success().with_header(&QueryDataVersionResponse { changed });
+    let answer = with_memory(namesrv, request, answer);
     Ok(match known {
         Some(known) => answer.with_body(json::to_vec(&known)),
         None => answer,

@@ -156,6 +156,11 @@ impl RouteTable {
         }
     }
 
+    /// An equal part of the free memory for each broker name, because all can grow at the same time.
+    pub(crate) fn free_memory_per_broker(&self) -> usize {
+        self.account.limit().saturating_sub(self.account.used()) / self.brokers.len().max(1)
+    }
+
     /// Removes the rows of this address. It has lost its old broker id and may not have the new
     /// one.
     fn displace_outdated(&mut self, registration: &Registration, now: Millis) {

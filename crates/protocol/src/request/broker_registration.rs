@@ -5,6 +5,10 @@ use bytestring::ByteString;
 
 use super::headers;
 
+/// Skua only; RocketMQ ignores it. In [`RegisterBroker`] and [`QueryDataVersion`], it has the bytes of memory
+/// that the broker's topics need at most. Their answers then have it with the bytes that they may grow to.
+pub const REGISTRATION_MEMORY_FIELD: &str = "registrationMemory";
+
 headers! {
     /// Skua only. The answer's body is [`crate::body::KnownBrokers`].
     request GetKnownBrokers => () {}

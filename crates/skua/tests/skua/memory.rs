@@ -35,6 +35,33 @@ fn the_key_sets_the_budget_and_the_log_and_the_metrics_show_it() {
     assert!(line.contains("96") && line.contains("memoryLimitMiB"), "{line}");
 }
 
+#[test]
+fn a_broker_takes_no_more_topics_than_its_name_server_can_read_after_a_restart() {
+    let scene = scene();
+    let tuning = Tuning { settings: vec!["memoryLimitMiB=64"], ..Tuning::default() };
+    let mut namesrv = Namesrv::start_tuned(&scene, Kind::Skua, &tuning);
+    let mut broker = Broker::start(&scene, Kind::Skua, "a", &namesrv.addr);
+    broker.wait_registered();
+    wire::make_topic(&broker.addr, "Innocent", 1);
+    let mut connection = wire::Connection::open(&broker.addr, PATIENCE).expect("a connection");
+    let refusal = (0..10_000).find_map(|nth| {
+        let fields = json!({
+            "topic": format!("T{nth}"), "defaultTopic": "TBW102", "readQueueNums": "1",
+            "writeQueueNums": "1", "perm": "6", "topicFilterType": "SINGLE_TAG", "order": "false",
+            "attributes": format!("+brokers={}", "\u{3}".repeat(4096)),
+        });
+        let (header, _) = connection.call(17, fields, b"").expect("an answer");
+        (header["code"] != 0).then(|| header["remark"].to_string())
+    });
+    namesrv.process.kill();
+    namesrv.start_again(&scene);
+    wait_until("the route", PATIENCE, || {
+        wire::call(&namesrv.addr, 105, json!({"topic": "Innocent"}), b"")
+            .filter(|it| it.0["code"] == 0)
+    });
+    assert!(refusal.is_some_and(|it| it.contains("give the name servers more memory")));
+}
+
 /// A cgroup with a memory limit, which is removed when the value is dropped.
 struct Cgroup(PathBuf);
 

@@ -184,6 +184,34 @@ fn the_topics_of_a_tenant_always_fit_into_a_registration() {
 }
 
 #[test]
+fn the_topics_of_a_tenant_fit_into_the_smallest_name_server() {
+    use skua_protocol::body::RegisterBrokerBody;
+    let memory = skua_protocol::memory::MemoryBudget(0).name_server_body();
+    let shapes: [MakeRequest; 3] = [
+        |_, user, nth| make_topic(&format!("{user}{nth:0120}"), 1),
+        |_, user, nth| {
+            let mut topic = make_topic(&format!("{}{nth:x}", &user[..1]), 1);
+            topic.fields.set("attributes", "+message.type=FIFO");
+            topic
+        },
+        |_, user, nth| {
+            let mut topic = make_topic(&format!("{user}{nth}"), 1);
+            topic.fields.set("attributes", format!("+brokers={}", "\u{3}".repeat(4096)));
+            topic
+        },
+    ];
+    for shape in shapes {
+        let test = TestBroker::new();
+        test.broker.set_name_server_memory(memory as u64);
+        assert!(fill(&test, &peer(1, "eve"), shape).contains("give the name servers more memory"));
+        assert_eq!(ask(&test, &peer(2, "ann"), shape(&test, "ann", 0)).code, 0);
+        let body = test.broker.registration().body;
+        RegisterBrokerBody::decode_within(&body, skua_protocol::command::VERSION, memory)
+            .expect("fits");
+    }
+}
+
+#[test]
 fn the_retry_topic_of_a_light_group_with_a_blank_does_not_spoil_the_registration() {
     use skua_protocol::body::RegisterBrokerBody;
     let test = TestBroker::with("enableLmq=true\ncompressedRegister=true");
