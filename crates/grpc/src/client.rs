@@ -160,6 +160,8 @@ struct ClientState {
     assumed: Option<Arc<Settings>>,
     streams: u64,
     stream: Option<(u64, TelemetrySender)>,
+    /// The signature that has opened the stream. Later calls can have another password.
+    stream_signed: Option<Arc<SignedUser>>,
     /// Set if the stream has ended, and the client has made no call since.
     stream_gone: Option<Millis>,
     calls: HashMap<u64, PendingCall>,
@@ -330,10 +332,17 @@ impl Client {
         self.state().stream.is_some()
     }
 
-    /// The client has opened a telemetry stream on `connection`; returns the stream's number.
-    pub(crate) fn opened(&self, stream: TelemetrySender, connection: SocketAddr) -> u64 {
+    /// The number of the open telemetry stream, and the signature that has opened it.
+    pub(crate) fn stream_signature(&self) -> Option<(u64, Option<Arc<SignedUser>>)> {
+        let state = self.state();
+        state.stream.as_ref().map(|(number, _)| (*number, state.stream_signed.clone()))
+    }
+
+    /// `caller` has opened a telemetry stream; returns the stream's number.
+    pub(crate) fn opened(&self, stream: TelemetrySender, caller: &Caller) -> u64 {
         let mut state = self.state();
-        state.unconfirmed.stream_changed(Some(connection));
+        state.unconfirmed.stream_changed(Some(caller.addr));
+        state.stream_signed.clone_from(&caller.signed);
         state.streams += 1;
         let number = state.streams;
         state.stream = Some((number, stream));

@@ -589,10 +589,12 @@ pub(crate) mod tests {
     impl GrpcAuthorizer for AtBrokers {
         fn authenticate(
             &self,
-            _: Option<&Arc<SignedUser>>,
+            signed: Option<&Arc<SignedUser>>,
             _: SocketAddr,
         ) -> BoxFuture<Result<(), GrpcError>> {
-            Box::pin(std::future::ready(Ok(())))
+            let is_old = signed.is_some_and(|it| &*it.signature == "dropped");
+            let refusal = is_old.then(|| GrpcError::new(Code::Unauthorized, "wrong"));
+            Box::pin(std::future::ready(refusal.map_or(Ok(()), Err)))
         }
 
         fn authorize(
@@ -613,6 +615,26 @@ pub(crate) mod tests {
             let mut request = request;
             request.fields.set("user", signed.map_or("", |signed| &signed.user));
             request
+        }
+    }
+
+    #[test]
+    fn a_stream_with_a_dropped_password_ends_although_its_client_has_the_new_one() {
+        use crate::client::{TelemetryBuffer, TelemetrySender};
+        let one = LocalBroker::new("broker-a", Arc::new(Asked::default()), Arc::new(Still), None);
+        let gate = Some(Arc::new(AtBrokers) as Arc<dyn GrpcAuthorizer>);
+        let endpoint = Endpoint::new(Arc::new(one), Arc::new(Still), gate, options());
+        let with = |signature: &str| {
+            let signed =
+                SignedUser { user: "ann".into(), text: "now".into(), signature: signature.into() };
+            Caller { signed: Some(Arc::new(signed)), ..caller(None) }
+        };
+        let client = endpoint.client(&with("new")).expect("there is room");
+        for (password, stays) in [("secondary", true), ("dropped", false)] {
+            let stream = TelemetrySender(TelemetryBuffer::new(&Arc::default(), &client));
+            client.opened(stream, &with(password));
+            endpoint.check_stream(&with("new"), &client).now_or_never().expect("at once");
+            assert_eq!(client.has_stream(), stays, "{password}");
         }
     }
 

@@ -305,7 +305,7 @@ impl Endpoint {
             }
         };
         let room = TelemetryBuffer::new(&self.options.pushes, &client);
-        let number = client.opened(ToClient(room.clone()), caller.addr);
+        let number = client.opened(ToClient(room.clone()), &caller);
         let told =
             TelemetrySession { endpoint: self.clone(), client, number, caller, room: room.clone() };
         // The answer's headers go out at once: some clients say nothing before they come.

@@ -348,7 +348,7 @@ impl SimulationRun {
         let caller = &self.consumers[at].caller;
         let client = self.endpoint.client(caller).expect("there is room");
         let room = TelemetryBuffer::new(&self.endpoint.options.pushes, &client);
-        let number = client.opened(TelemetrySender(room.clone()), caller.addr);
+        let number = client.opened(TelemetrySender(room.clone()), caller);
         let subscription = Subscription { group: named("G"), ..Subscription::default() };
         let settings = Settings {
             client_type: Some(ClientType::PushConsumer as i32),

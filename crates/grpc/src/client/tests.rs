@@ -23,7 +23,7 @@ fn a_client_that_gives_way_loses_its_commands_at_once() {
         let client =
             Client::new(&tests::caller(Some(user)), 0, Arc::new(Still), ClientMemory::new(0));
         let room = TelemetryBuffer::new(&all, &client);
-        client.opened(TelemetrySender(room.clone()), client.addr);
+        client.opened(TelemetrySender(room.clone()), &tests::caller(Some(user)));
         let long = PrintThreadStackTraceCommand { nonce: "7".repeat(900) };
         assert_eq!(client.tell(TelemetryPayload::PrintThreadStackTraceCommand(long)), Ok(()));
         room
@@ -72,8 +72,8 @@ fn a_client_without_a_stream_lives_while_it_calls_or_waits_for_messages() {
     let client = Arc::new(Client::new(&caller, 0, Arc::new(Still), ClientMemory::new(0)));
     let at = |seconds: i64| Still.now().plus(1000 * seconds);
     let end_stream = |seconds| {
-        let number = client
-            .opened(TelemetrySender(TelemetryBuffer::new(&Arc::default(), &client)), caller.addr);
+        let number =
+            client.opened(TelemetrySender(TelemetryBuffer::new(&Arc::default(), &client)), &caller);
         client.stream_ended(number, at(seconds));
     };
     let is_gone = |seconds| client.is_gone(at(seconds), 10_000, 120_000);

@@ -109,6 +109,7 @@ impl Endpoint {
             let message = "cannot find client settings for this client: it has no telemetry stream";
             return Err(GrpcError::new(Code::UnrecognizedClientType, message));
         };
+        self.check_stream(caller, client).await;
         let _names = caller.memory.reserve(client.settings_len())?;
         let brokers = self.brokers_with(client, &names_of(&settings)).await?;
         let body = json::to_vec(&heartbeat(&client.client_id, &settings, since));
@@ -121,6 +122,18 @@ impl Endpoint {
             Ok(())
         } else {
             answers.first().map_or(Ok(()), GrpcError::check)
+        }
+    }
+
+    /// Ends a telemetry stream whose password is no longer valid. A thief may have opened it with the id of
+    /// this client, and would get the messages that brokers send after the heartbeat.
+    pub(crate) async fn check_stream(&self, caller: &Caller, client: &Client) {
+        if let Some((gate, (number, signed))) = self.gate.as_ref().zip(client.stream_signature())
+            && signed != caller.signed
+            && let Err(refusal) = gate.authenticate(signed.as_ref(), caller.addr).await
+            && refusal.code == Code::Unauthorized
+        {
+            client.stream_ended(number, self.runtime.now());
         }
     }
 
