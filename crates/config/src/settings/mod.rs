@@ -70,13 +70,11 @@ pub struct Settings {
     changed: BTreeMap<String, String>,
 }
 
-/// The headers of exported metrics, which can contain a password.
-const EXPORTER_HEADER_KEY: &str = "metricsGrpcExporterHeader";
 /// Keys whose values are, or contain, passwords.
 const SECRET_KEYS: [&str; 6] = [
     "initAuthenticationUser",
     "innerClientAuthenticationCredentials",
-    EXPORTER_HEADER_KEY,
+    "metricsGrpcExporterHeader",
     "tls.client.keyPassword",
     "tls.server.keyPassword",
     "tlsKeyPassword",
@@ -138,10 +136,8 @@ impl Settings {
         pairs.extend(self.changed.clone());
         let secret = || AuthConfig::KEYS.iter().chain(TlsConfig::KEYS);
         pairs.retain(|key, _| secret().all(|row| row.name != key));
-        // Java lists this key, too.
-        if let Some(header) = pairs.get_mut(EXPORTER_HEADER_KEY) {
-            header.clear();
-        }
+        // Java lists these keys, too. A file from RocketMQ can have secrets in keys that Skua ignores.
+        pairs.iter_mut().filter(|(key, value)| is_hidden(key, value)).for_each(|it| it.1.clear());
         pairs
     }
 
@@ -371,9 +367,13 @@ impl Settings {
 
 /// The value of a key for messages and listings.
 fn shown<'a>(key: &str, value: &'a str) -> &'a str {
-    let is_secret = SECRET_KEYS.contains(&key)
-        || key == "tieredStoreUrl" && crate::check::has_credentials(value);
-    if is_secret && !value.is_empty() { REDACTED_TEXT } else { value }
+    if is_hidden(key, value) { REDACTED_TEXT } else { value }
+}
+
+/// Whether a value must not be shown. Switches and empty values tell nothing.
+fn is_hidden(key: &str, value: &str) -> bool {
+    is_secret(key) && !matches!(value, "" | "{}" | "true" | "false")
+        || key == "tieredStoreUrl" && crate::check::has_credentials(value)
 }
 
 fn bad_value(place: &str, key: &str, given: &str, accepted: String) -> ConfigError {

@@ -255,3 +255,13 @@ fn every_key_changes_a_field_or_is_refused_or_is_warned_of() {
         }
     }
 }
+
+#[test]
+fn no_listing_has_a_secret_of_a_key_that_skua_ignores() {
+    let given =
+        ["objectStoreSecretKey", "socksProxyConfig", "tlsKeyPassword"].map(|key| (key, "CANARY"));
+    for role in [ServerRole::Broker, ServerRole::NameServer] {
+        let settings = settings(role, &given);
+        assert!(!(settings.to_text() + &settings.listing(false)).contains("CANARY"), "{role:?}");
+    }
+}
