@@ -14,7 +14,7 @@
 
 use std::net::SocketAddr;
 
-use skua_protocol::{Command, ResponseCode};
+use skua_protocol::{Command, RequestCode, ResponseCode};
 
 use crate::sign::{ACCESS_KEY, SIGNATURE_FIELD};
 
@@ -30,6 +30,8 @@ const WRAPPED_REQUEST_CODE: i32 = 779_000;
 /// The fields of a wrapped request with its own code, and with the [`RequiredAuth`].
 const WRAPPED_CODE_FIELD: &str = "AccessWrappedCode";
 const REQUIRED_AUTH_FIELD: &str = "AccessDemand";
+/// See [`SignatureAge::Any`].
+const ANY_AGE_FIELD: &str = "AccessAnyAge";
 
 /// The checks that a proxy demands of a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,6 +105,26 @@ pub fn mark_call(request: Command, client: SocketAddr, caller: Option<GrpcCaller
         request.fields.set(SIGNATURE_FIELD, signature);
     }
     request
+}
+
+/// How old the signature of a gRPC call may be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SignatureAge {
+    Recent,
+    /// The call was accepted earlier, and is still open. Only its password is in doubt.
+    Any,
+}
+
+/// The request with which a proxy asks whether a signature is right. Every user may send it.
+pub fn signature_question(age: SignatureAge) -> Command {
+    let fields = (age == SignatureAge::Any).then_some((ANY_AGE_FIELD, "true"));
+    Command::raw_request(RequestCode::CheckClientConfig, fields.into_iter().collect())
+}
+
+pub(crate) fn signature_age(request: &Command) -> SignatureAge {
+    let is_question = request.code == RequestCode::CheckClientConfig as i32;
+    let is_any = is_question && request.fields.get(ANY_AGE_FIELD).is_some();
+    if is_any { SignatureAge::Any } else { SignatureAge::Recent }
 }
 
 /// Marks the answer to a request that access control has refused.

@@ -4,6 +4,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use skua_protocol::Millis;
 use tonic::codegen::http::HeaderMap;
 use tonic::codegen::http::request::Parts;
 
@@ -34,6 +35,8 @@ pub struct AdmittedCall {
     pub(crate) ends: ConnectionAddrs,
     pub(crate) signed: Option<Arc<SignedUser>>,
     pub(crate) memory: CallMemoryHandle,
+    /// When the signature was checked; `None` if the call needs none.
+    pub(crate) checked_at: Option<Millis>,
 }
 
 impl AdmittedCall {
@@ -72,12 +75,13 @@ impl Endpoint {
         call: &Parts,
         ends: ConnectionAddrs,
     ) -> Result<AdmittedCall, GrpcError> {
-        let mut admitted = None;
+        let (mut admitted, mut checked_at) = (None, None);
         if let Some(gate) = self.gate_of(call) {
             admitted = signed(&call.headers)?.map(Arc::new);
+            checked_at = Some(self.runtime.now());
             gate.authenticate(admitted.as_ref(), ends.remote).await?;
         }
-        Ok(AdmittedCall { ends, signed: admitted, memory: CallMemoryHandle::default() })
+        Ok(AdmittedCall { ends, signed: admitted, memory: CallMemoryHandle::default(), checked_at })
     }
 
     /// The answer to a call that is not admitted.

@@ -64,6 +64,15 @@ pub trait GrpcAuthorizer: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Checks the signature of a call that is still open, whatever its age. A proxy asks a broker.
+    fn authenticate_again(
+        &self,
+        signed: Option<&Arc<SignedUser>>,
+        from: SocketAddr,
+    ) -> BoxFuture<Result<(), GrpcError>> {
+        Box::pin(std::future::ready(self.check_signature(signed.map(|it| &**it), from.ip())))
+    }
+
     /// Whether the user may send this request to a broker.
     fn authorize(
         &self,
@@ -192,6 +201,17 @@ impl Endpoint {
         self.check_consumer(caller, topic, group)
     }
 
+    /// The refusal, if the password that has opened a call is no longer valid. A broker that
+    /// is away refuses nothing.
+    pub(crate) async fn late_refusal(
+        &self,
+        signed: Option<&Arc<SignedUser>>,
+        from: SocketAddr,
+    ) -> Option<GrpcError> {
+        let checked = self.gate.as_ref()?.authenticate_again(signed, from).await;
+        checked.err().filter(|refusal| refusal.code == Code::Unauthorized)
+    }
+
     /// Whether the client has the right to a request that the endpoint makes for it.
     pub(crate) fn check_client(&self, client: &Client, request: &Command) -> Result<(), GrpcError> {
         let Some(gate) = &self.gate else { return Ok(()) };
@@ -222,7 +242,12 @@ impl Endpoint {
             let body = (!request.body.is_empty()).then(|| caller.memory.of_request());
             request.body = keeping(request.body, (reservation, body));
         }
-        Ok(self.serve(to, client, request))
+        // The client's last signature could be that of another caller with the same id.
+        if let Some(gate) = &self.gate {
+            request = gate.identify(caller.signed.as_deref(), client.remote_addr(), request);
+        }
+        let peer: Arc<dyn Peer> = client.clone();
+        Ok(self.brokers.serve(to, &peer, request, self.runtime.now()))
     }
 
     /// Whether requests go to another server now.
@@ -589,12 +614,15 @@ pub(crate) mod tests {
     impl GrpcAuthorizer for AtBrokers {
         fn authenticate(
             &self,
-            signed: Option<&Arc<SignedUser>>,
+            _: Option<&Arc<SignedUser>>,
             _: SocketAddr,
         ) -> BoxFuture<Result<(), GrpcError>> {
+            Box::pin(std::future::ready(Ok(())))
+        }
+
+        fn check_signature(&self, signed: Option<&SignedUser>, _: IpAddr) -> Result<(), GrpcError> {
             let is_old = signed.is_some_and(|it| &*it.signature == "dropped");
-            let refusal = is_old.then(|| GrpcError::new(Code::Unauthorized, "wrong"));
-            Box::pin(std::future::ready(refusal.map_or(Ok(()), Err)))
+            if is_old { Err(GrpcError::new(Code::Unauthorized, "wrong")) } else { Ok(()) }
         }
 
         fn authorize(
@@ -619,7 +647,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_stream_with_a_dropped_password_ends_although_its_client_has_the_new_one() {
+    fn a_dropped_password_ends_the_calls_and_the_streams_that_it_has_opened() {
         use crate::client::{TelemetryBuffer, TelemetrySender};
         let one = LocalBroker::new("broker-a", Arc::new(Asked::default()), Arc::new(Still), None);
         let gate = Some(Arc::new(AtBrokers) as Arc<dyn GrpcAuthorizer>);
@@ -634,7 +662,30 @@ pub(crate) mod tests {
             let stream = TelemetrySender(TelemetryBuffer::new(&Arc::default(), &client));
             client.opened(stream, &with(password));
             endpoint.check_stream(&with("new"), &client).now_or_never().expect("at once");
-            assert_eq!(client.has_stream(), stays, "{password}");
+            assert_eq!(client.has_stream(), stays, "{password}: the client has the new one");
+
+            let Caller { addr, signed, memory, .. } = with(password);
+            let ends = crate::ConnectionAddrs { remote: addr, local: addr };
+            let mut headers = tonic::codegen::http::HeaderMap::new();
+            headers.insert("x-mq-client-id", "client".parse().expect("a value"));
+            let (mut request, admitted) = (
+                crate::proto::HeartbeatRequest::default(),
+                crate::AdmittedCall {
+                    ends,
+                    signed,
+                    memory,
+                    checked_at: Some(Still.now().plus(-60_000)),
+                },
+            );
+            assert_eq!(
+                endpoint
+                    .begin(&mut request, &mut headers, admitted)
+                    .now_or_never()
+                    .expect("at once")
+                    .0
+                    .is_ok(),
+                stays
+            );
         }
     }
 

@@ -33,6 +33,8 @@ use crate::proto::{
 use crate::services::{CallResult, RetainedBytes, not_served};
 
 const TIMEOUT_HEADER: &str = "grpc-timeout";
+/// The signature of a call is checked again if its request takes longer to arrive.
+const SIGNATURE_CHECK_TTL_MS: i64 = 100;
 
 /// The caller, or what is wrong with its headers.
 type CallerResult = Result<Caller, GrpcError>;
@@ -56,7 +58,7 @@ impl Endpoint {
                 if method == $name {
                     return $($boxed::pin)?(async {
                         let (mut request, _lists) = read_one(body, &admitted.memory).await?;
-                        let (caller, started) = self.begin(&mut request, headers, admitted);
+                        let (caller, started) = self.begin(&mut request, headers, admitted).await;
                         let names = CallNames::of(&request);
                         let answer = match &caller {
                             Ok(caller) => self.$served(caller, request).await,
@@ -147,13 +149,20 @@ impl Endpoint {
 
     /// Returns the caller of a request that has come in full, and the time. Removes the headers, so that
     /// a call that waits does not keep them.
-    fn begin(
+    pub(crate) async fn begin(
         &self,
         request: &mut impl Namespaced,
         headers: &mut HeaderMap,
         admitted: AdmittedCall,
     ) -> (CallerResult, Millis) {
         let now = self.runtime.now();
+        // A client can send the end of its request long after the headers.
+        if admitted.checked_at.is_some_and(|at| now.since(at).abs() > SIGNATURE_CHECK_TTL_MS)
+            && let Some(refusal) =
+                self.late_refusal(admitted.signed.as_ref(), admitted.ends.remote).await
+        {
+            return (Err(refusal), now);
+        }
         let caller = self.caller(headers, admitted, now);
         *headers = HeaderMap::new();
         if let Ok(caller) = &caller {
@@ -164,7 +173,7 @@ impl Endpoint {
 
     /// Reads the caller from the headers.
     fn caller(&self, headers: &HeaderMap, admitted: AdmittedCall, now: Millis) -> CallerResult {
-        let AdmittedCall { ends, signed, memory } = admitted;
+        let AdmittedCall { ends, signed, memory, .. } = admitted;
         let [client_id, namespace, timeout, language, client_version] = texts(
             headers,
             [
@@ -247,7 +256,7 @@ impl Endpoint {
         admitted: AdmittedCall,
     ) -> CallResult {
         let (mut request, _lists) = read_one(body, &admitted.memory).await?;
-        let (caller, started) = self.begin(&mut request, headers, admitted);
+        let (caller, started) = self.begin(&mut request, headers, admitted).await;
         let names = CallNames::of(&request);
         let received = match &caller {
             Ok(caller) => self.receive(caller, request).await,
@@ -275,7 +284,7 @@ impl Endpoint {
         admitted: AdmittedCall,
     ) -> CallResult {
         let (mut request, _lists) = read_one(body, &admitted.memory).await?;
-        let (caller, started) = self.begin(&mut request, headers, admitted);
+        let (caller, started) = self.begin(&mut request, headers, admitted).await;
         let names = CallNames::of(&request);
         let pulled = match &caller {
             Ok(caller) => self.pull(caller, request).await,
@@ -362,6 +371,14 @@ impl TelemetrySession {
         &self,
         (mut told, _lists): DecodedRequest<TelemetryCommand>,
     ) -> Result<(), tonic::Status> {
+        let Caller { signed, addr, .. } = &self.caller;
+        if let Some(refusal) = self.endpoint.late_refusal(signed.as_ref(), *addr).await {
+            return Err(tonic::Status::unauthenticated(refusal.message));
+        }
+        // Nothing would check or end a client that brokers know, and this endpoint does not.
+        if !self.endpoint.knows(&self.client) {
+            return Err(tonic::Status::unavailable("this client has ended: open a new stream"));
+        }
         told.default_to(&self.caller.namespace);
         let has_settings = matches!(told.command, Some(TelemetryPayload::Settings(_)));
         let answer = match self.endpoint.told(&self.client, &told).await {
@@ -375,9 +392,9 @@ impl TelemetrySession {
             // The client waits for its settings, so nothing that takes time comes before them.
             self.say(Ok(answer)).await?;
         }
-        if has_settings
-            && let Err(refusal) = self.endpoint.register(&self.caller, &self.client).await
-        {
+        // The signature of the stream can be too old for a request.
+        let caller = Caller { signed: self.client.signed(), ..self.caller.clone() };
+        if has_settings && let Err(refusal) = self.endpoint.register(&caller, &self.client).await {
             skua_coverage::warn!(client_id = %self.client.client_id, %refusal, "client not registered");
             if refusal.code == Code::Unauthorized {
                 let refused = TelemetryCommand { status: Some(refusal.into()), command: None };

@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use anyhow::Context;
+use skua_acl::forwarded::SignatureAge;
 use skua_acl::{AuthError as Denied, Authorizer};
 use skua_broker::Broker;
 use skua_config::Settings;
@@ -87,6 +88,20 @@ impl LocalAuthorizer {
         }
         GrpcError::new(Code::Unauthorized, why)
     }
+
+    fn verify(
+        &self,
+        signed: Option<&SignedUser>,
+        age: SignatureAge,
+        from: IpAddr,
+    ) -> Result<(), GrpcError> {
+        let user = signed.map(|signed| &*signed.user);
+        let (text, signature) =
+            signed.map_or(("", ""), |signed| (&*signed.text, &*signed.signature));
+        let checked =
+            self.authorizer.check_caller(user, text, signature, age, from, self.runtime.now());
+        checked.map_err(|refusal| self.refused(user, from, "gRPC call", &refusal))
+    }
 }
 
 impl GrpcAuthorizer for LocalAuthorizer {
@@ -95,7 +110,7 @@ impl GrpcAuthorizer for LocalAuthorizer {
         signed: Option<&Arc<SignedUser>>,
         from: SocketAddr,
     ) -> BoxFuture<Result<(), GrpcError>> {
-        let checked = self.check_signature(signed.map(|signed| &**signed), from.ip());
+        let checked = self.verify(signed.map(|signed| &**signed), SignatureAge::Recent, from.ip());
         // The endpoint does not read such a call, so it cannot record it.
         Box::pin(std::future::ready(checked.inspect_err(|error| {
             self.broker.record_refusal(RefusedRequest {
@@ -110,11 +125,7 @@ impl GrpcAuthorizer for LocalAuthorizer {
     }
 
     fn check_signature(&self, signed: Option<&SignedUser>, from: IpAddr) -> Result<(), GrpcError> {
-        let user = signed.map(|signed| &*signed.user);
-        let (text, signature) =
-            signed.map_or(("", ""), |signed| (&*signed.text, &*signed.signature));
-        let checked = self.authorizer.check_caller(user, text, signature, from, self.runtime.now());
-        checked.map_err(|refusal| self.refused(user, from, "gRPC call", &refusal))
+        self.verify(signed, SignatureAge::Any, from)
     }
 
     fn authorize(

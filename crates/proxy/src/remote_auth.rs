@@ -8,13 +8,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use skua_acl::forwarded::{GrpcCaller, mark_call};
+use skua_acl::forwarded::{GrpcCaller, SignatureAge, mark_call, signature_question};
 use skua_grpc::{BrokerBackend, Destination, GrpcAuthorizer, GrpcError, SignedUser};
 use skua_node::runtime::Instant;
-use skua_protocol::header::ExtFields;
+use skua_protocol::Command;
 use skua_protocol::service::{BoxFuture, ServiceOutcome};
 use skua_protocol::sync::lock;
-use skua_protocol::{Command, RequestCode};
 
 use crate::cluster::ClusterBackend;
 
@@ -34,12 +33,11 @@ impl RemoteAuthorizer {
     pub(crate) fn new(cluster: ClusterBackend) -> Self {
         Self { cluster, checked: Arc::default() }
     }
-}
 
-impl GrpcAuthorizer for RemoteAuthorizer {
-    fn authenticate(
+    fn ask_brokers(
         &self,
         signed: Option<&Arc<SignedUser>>,
+        age: SignatureAge,
         from: SocketAddr,
     ) -> BoxFuture<Result<(), GrpcError>> {
         let (signed, runtime) = (signed.cloned(), self.cluster.runtime().clone());
@@ -49,9 +47,7 @@ impl GrpcAuthorizer for RemoteAuthorizer {
         if is_checked && self.cluster.why_unchecked().is_none() {
             return Box::pin(std::future::ready(Ok(())));
         }
-        // Every user may send this request, if the signature is right.
-        let question = Command::raw_request(RequestCode::CheckClientConfig, ExtFields::new());
-        let question = self.identify(signed.as_deref(), from, question);
+        let question = identify(signed.as_deref(), from, signature_question(age));
         let outcome = self.cluster.ask(Destination::Any, question, runtime.now());
         let checked = self.checked.clone();
         Box::pin(async move {
@@ -65,6 +61,24 @@ impl GrpcAuthorizer for RemoteAuthorizer {
             checked.insert(signed, runtime.instant());
             Ok(())
         })
+    }
+}
+
+impl GrpcAuthorizer for RemoteAuthorizer {
+    fn authenticate(
+        &self,
+        signed: Option<&Arc<SignedUser>>,
+        from: SocketAddr,
+    ) -> BoxFuture<Result<(), GrpcError>> {
+        self.ask_brokers(signed, SignatureAge::Recent, from)
+    }
+
+    fn authenticate_again(
+        &self,
+        signed: Option<&Arc<SignedUser>>,
+        from: SocketAddr,
+    ) -> BoxFuture<Result<(), GrpcError>> {
+        self.ask_brokers(signed, SignatureAge::Any, from)
     }
 
     fn authorize(&self, _: Option<&SignedUser>, _: &Command, _: IpAddr) -> Result<(), GrpcError> {

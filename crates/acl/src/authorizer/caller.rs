@@ -10,7 +10,7 @@ use skua_protocol::{Command, Millis};
 
 use super::{AuthError, Authorizer, Principal};
 use crate::acl_table::UserType;
-use crate::forwarded::{self, RequiredAuth};
+use crate::forwarded::{self, RequiredAuth, SignatureAge};
 use crate::plain;
 use crate::sign::{ACCESS_KEY, PasswordId, SIGNATURE_FIELD, SigningKey};
 use jiff::Timestamp;
@@ -49,11 +49,12 @@ impl Authorizer {
         name: Option<&str>,
         text: &str,
         signature: &str,
+        age: SignatureAge,
         from: IpAddr,
         now: Millis,
     ) -> Result<(), AuthError> {
         self.note_time(now);
-        let checked = self.authenticate_caller(name, text, signature, from, now);
+        let checked = self.authenticate_caller(name, text, signature, age, from, now);
         self.tolerate(checked.map(drop), name, from)
     }
 
@@ -63,6 +64,7 @@ impl Authorizer {
         name: Option<&str>,
         text: &str,
         signature: &str,
+        age: SignatureAge,
         from: IpAddr,
         now: Millis,
     ) -> Result<Option<PasswordId>, AuthError> {
@@ -76,7 +78,11 @@ impl Authorizer {
             return if needs_name { Err(AuthError::Unnamed) } else { Ok(None) };
         };
         // The same key signs requests of the remoting protocol, which must not count here.
-        if !is_time_of_call(text, now) {
+        let is_valid = match age {
+            SignatureAge::Recent => is_time_of_call(text, now),
+            SignatureAge::Any => time_of_call(text).is_some(),
+        };
+        if !is_valid {
             return Err(AuthError::CallTime(text.chars().take(32).collect()));
         }
         // Unknown names get the same answer as known ones, after the same time.
@@ -118,7 +124,8 @@ impl Authorizer {
         let demand = forwarded::unwrap(request);
         let signature = request.fields.remove(SIGNATURE_FIELD).unwrap_or_default();
         let name = request.fields.get(ACCESS_KEY);
-        let password = self.authenticate_caller(name, text, &signature, from, now)?;
+        let age = forwarded::signature_age(request);
+        let password = self.authenticate_caller(name, text, &signature, age, from, now)?;
         self.authorize_caller(name, request, from)?;
         // The white lists of this broker make no exception from a proxy's demand.
         let rules = &self.rules;

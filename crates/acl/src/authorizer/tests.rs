@@ -286,6 +286,21 @@ fn a_proxy_has_the_rights_of_its_client_alone() {
     let root = call("mine", "root", "rootpass");
     assert_eq!(sent_by(&stranger, root.clone()), Err(AuthError::UnknownProxy));
     assert_eq!(check(&authorizer, &root, HERE), Err(AuthError::UnknownProxy));
+
+    // A telemetry stream can be days old. Only the question about it may have such a signature.
+    let old = |request: Command, password: &str| {
+        let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, password.as_bytes());
+        let (text, user) = ("20231101T221320Z", "ann");
+        let signature = hmac::sign(&key, text.as_bytes());
+        let signature = &String::from_iter(signature.as_ref().iter().map(|it| format!("{it:02X}")));
+        let caller = forwarded::GrpcCaller { user, text, signature };
+        sent_by(&account, forwarded::mark_call(request, (HERE, 1).into(), Some(caller)))
+    };
+    let question = forwarded::signature_question(forwarded::SignatureAge::Any);
+    assert_eq!(old(question.clone(), "annpass1"), Ok(()));
+    assert_eq!(old(question.clone(), "dropped"), Err(AuthError::Signature));
+    let other = Command { code: RequestCode::HeartBeat as i32, ..question };
+    assert!(matches!(old(other, "annpass1"), Err(AuthError::CallTime(_))));
 }
 
 #[test]

@@ -128,13 +128,18 @@ impl Endpoint {
     /// Ends a telemetry stream whose password is no longer valid. A thief may have opened it with the id of
     /// this client, and would get the messages that brokers send after the heartbeat.
     pub(crate) async fn check_stream(&self, caller: &Caller, client: &Client) {
-        if let Some((gate, (number, signed))) = self.gate.as_ref().zip(client.stream_signature())
+        if let Some((number, signed)) = client.stream_signature()
             && signed != caller.signed
-            && let Err(refusal) = gate.authenticate(signed.as_ref(), caller.addr).await
-            && refusal.code == Code::Unauthorized
+            && self.late_refusal(signed.as_ref(), caller.addr).await.is_some()
         {
             client.stream_ended(number, self.runtime.now());
         }
+    }
+
+    /// False after the client has ended or was forgotten.
+    pub(crate) fn knows(&self, client: &Arc<Client>) -> bool {
+        let key = (client.user(), client.client_id.clone());
+        read_lock(&self.clients).get(&key).is_some_and(|known| Arc::ptr_eq(known, client))
     }
 
     fn forget(&self, client: &Arc<Client>) {
