@@ -143,6 +143,7 @@ impl BrokerIdentity {
             body_crc32: Some(body.crc),
             zone_name: None,
             external_addr: None,
+            is_complete: None,
         };
         Registration { header, body: body.bytes, version }
     }

@@ -36,6 +36,8 @@ fn can_be_light_queue(topic: &str) -> bool {
     is_lmq(topic) && can_have_queues(topic)
 }
 
+/// Name servers keep at most one route of a deleted topic for this many topics.
+const DEAD_ROUTE_SHARE: usize = 8;
 /// `topic_sys_flag`: the topic belongs to a unit.
 pub(crate) const SYS_FLAG_UNIT: i32 = 1;
 /// `topic_sys_flag`: some unit subscribes to the topic.
@@ -109,6 +111,8 @@ struct TopicChangeState {
     unregistered: BTreeSet<String>,
     /// The next registration must have all topics.
     are_all_unregistered: bool,
+    /// Topics that were deleted since the last registration with all topics.
+    deleted: usize,
     /// Changes for the log.
     journal: DirtyKeys,
     /// System topics that the log does not have, because the configuration has changed.
@@ -433,6 +437,9 @@ impl TopicTable {
                 return Ok(());
             }
             changes.unregistered.remove(topic);
+            changes.deleted += 1;
+            // Only a complete registration frees routes. It costs much, so several deletions share one.
+            changes.are_all_unregistered |= changes.deleted > self.count() / DEAD_ROUTE_SHARE;
             changes.version.bump(now);
         }
         self.changed()
@@ -531,12 +538,25 @@ impl TopicTable {
         lock(&self.changes).are_all_unregistered = true;
     }
 
+    /// Whether name servers may have routes of topics that were deleted here.
+    pub(crate) fn has_dead_routes(&self) -> bool {
+        lock(&self.changes).deleted > 0
+    }
+
+    /// The next registration has all topics, so that name servers free the routes of the others.
+    pub(crate) fn free_dead_routes(&self) {
+        lock(&self.changes).are_all_unregistered = true;
+    }
+
     /// The version of the table, and the topics that changed since the last call. `None` stands for
     /// all topics.
     pub(crate) fn take_unregistered(&self) -> (DataVersion, Option<Vec<Arc<Topic>>>) {
         let mut changes = lock(&self.changes);
         let (version, names) = (changes.version, std::mem::take(&mut changes.unregistered));
         let are_all = std::mem::take(&mut changes.are_all_unregistered);
+        if are_all {
+            changes.deleted = 0;
+        }
         drop(changes);
         (version, (!are_all).then(|| names.iter().filter_map(|name| self.get(name)).collect()))
     }

@@ -114,6 +114,10 @@ impl MessageGroupQueues {
         }
     }
 
+    pub(crate) fn topics_of(&self, broker: &str) -> impl Iterator<Item = &String> {
+        self.topics.iter().filter(move |(_, queues)| queues.contains_key(broker)).map(|it| it.0)
+    }
+
     /// The number of topics of each broker name.
     pub(crate) fn topic_counts(&self) -> BTreeMap<&str, usize> {
         let mut counts = BTreeMap::new();
@@ -125,8 +129,7 @@ impl MessageGroupQueues {
 
     /// An operator has closed the broker to producers. Returns the number of its topics here.
     pub(crate) fn remove_broker(&mut self, broker: &str) -> usize {
-        let of_broker = self.topics.iter().filter(|(_, queues)| queues.contains_key(broker));
-        let topics: Vec<_> = of_broker.map(|(topic, _)| topic.clone()).collect();
+        let topics: Vec<_> = self.topics_of(broker).cloned().collect();
         topics.iter().for_each(|topic| self.change(topic, |queues| _ = queues.remove(broker)));
         topics.len()
     }

@@ -333,7 +333,7 @@ async fn rounds(parts: Arc<NodeParts>, mut links: NameServerLinks) {
             whole_due = last_whole + period;
             retry = (retry * 2).min(period);
         }
-        let own = broker.clone();
+        let (own, force) = (broker.clone(), force || broker.has_dead_routes());
         // A registration with everything includes the pending changes, so all name servers get it.
         let encode = move |_: &Runtime| {
             if timed || missed { Some(own.registration()) } else { own.changes() }

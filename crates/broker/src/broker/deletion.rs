@@ -463,6 +463,10 @@ impl ResourceDeleter<'_> {
         self.pop.wait_for_running_pops();
         self.pops.forget_pops_of(topic, now)?;
         self.queues.tell_store_topic_kinds();
+        if self.tables.static_topics.get(topic).is_some() {
+            // The route of a static topic can be as large as hundreds of others.
+            self.tables.topics.free_dead_routes();
+        }
         self.tables.static_topics.remove(topic, now);
         self.limits.forget_topic(topic);
         self.expired_unread.forget_topic(topic, self.tables.offsets.groups_of(topic));

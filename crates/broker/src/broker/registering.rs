@@ -9,7 +9,7 @@ use skua_protocol::request::UnregisterBroker;
 
 use super::Broker;
 use crate::registration::{EncodedRegisterBody, RegisterBodySource, Registration, ordered_topics};
-use crate::role::TakeoverPhase;
+use crate::role::{Role, TakeoverPhase};
 use crate::topic_table::Topic;
 
 /// The lower bits of a registered state version, which have the master's epoch. The others have the epoch of
@@ -38,9 +38,15 @@ impl Broker {
     /// The registration for a name server that knows nothing yet. It has all topics, so this can
     /// take long.
     pub fn registration(&self) -> Registration {
+        self.tables.topics.free_dead_routes();
         // Take the version first. Topics that change meanwhile are then registered once more.
         let (version, _) = self.tables.topics.take_unregistered();
         self.registration_of(version, None)
+    }
+
+    /// Whether name servers need all topics even if they have the present version.
+    pub fn has_dead_routes(&self) -> bool {
+        self.tables.topics.has_dead_routes()
     }
 
     /// The topics changed since the last registration; `None` if none did. This can take long.
@@ -74,6 +80,8 @@ impl Broker {
             permission: self.permission(),
             compressed: settings.broker.compressed_register,
         };
+        let is_complete =
+            topics.is_none() && leadership.role == Role::Master && leadership.takeover.is_none();
         let body = match topics {
             Some(topics) => {
                 EncodedRegisterBody::encode(source, &topics, &self.tables.static_topics)
@@ -83,6 +91,7 @@ impl Broker {
         let mut registration = self.identity.registration(leadership.role.id(), version, body);
         let external = settings.broker.external_addr.as_deref().filter(|addr| !addr.is_empty());
         registration.header.external_addr = external.map(Into::into);
+        registration.header.is_complete = Some(is_complete);
         if leadership.takeover.is_some() {
             registration.header.broker_id = MASTER_ID;
             // Other slaves go on copying from the real master.

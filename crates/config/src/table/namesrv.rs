@@ -23,7 +23,7 @@ config_table! {
     needless open "defaultThreadPoolNums": i32 = 16;
     /// Other requests that may wait for a thread.
     needless open "defaultThreadPoolQueueCapacity": i32 = 10_000;
-    /// Removes a topic from a broker whose registration no longer lists it.
+    /// Removes a topic from a broker of RocketMQ whose registration no longer lists it. Skua's brokers always do that.
     live open delete_topic_with_broker_registration "deleteTopicWithBrokerRegistration": bool = false;
     /// Answers requests for the list of all topics.
     live open enable_all_topic_list "enableAllTopicList": bool = true;

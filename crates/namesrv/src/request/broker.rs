@@ -73,6 +73,7 @@ fn read_registration(
         data_version: topics.data_version,
         topics: topics.topic_config_table,
         mappings: topics.topic_queue_mapping_info_map,
+        is_complete: header.is_complete,
         filter_servers: body.filter_server_list,
         peer,
     })
@@ -118,7 +119,11 @@ fn take(
 
     let NamesrvState { routes, message_groups, lost, .. } = &mut *state;
     let with_groups = registration.topics.values().filter(|config| message_groups.is_for(config));
-    let with_groups: Vec<_> = with_groups.map(|config| config.topic_name.clone()).collect();
+    let mut with_groups: Vec<_> = with_groups.map(|config| config.topic_name.clone()).collect();
+    if registration.is_complete == Some(true) {
+        let is_deleted = |topic: &&String| !registration.topics.contains_key(*topic);
+        with_groups.extend(message_groups.topics_of(&name).filter(is_deleted).cloned());
+    }
     let registered = routes.register(registration, &settings.namesrv, now);
     if matches!(registered, Ok(RegisterResult::Accepted { new: true, .. })) {
         lost.came(&name, id, &addr, routes.has_master(&name));

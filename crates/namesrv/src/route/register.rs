@@ -32,6 +32,8 @@ pub(crate) struct Registration {
     pub data_version: DataVersion,
     pub topics: BTreeMap<String, TopicConfig>,
     pub mappings: BTreeMap<String, TopicQueueMappingInfo>,
+    /// Whether `topics` has all topics of a master. RocketMQ does not say that.
+    pub is_complete: Option<bool>,
     pub filter_servers: Vec<String>,
     pub peer: Arc<dyn Peer>,
 }
@@ -59,7 +61,8 @@ impl Registration {
     /// True if the broker's topics that this registration does not list are deleted. Java: if a broker
     /// has static topics, its list need not contain all topics.
     pub(super) fn deletes_unlisted(&self, rules: &NamesrvConfig) -> bool {
-        rules.delete_topic_with_broker_registration && self.mappings.is_empty()
+        self.is_complete
+            .unwrap_or(rules.delete_topic_with_broker_registration && self.mappings.is_empty())
     }
 
     /// Only the master registers topics. From 5.0 on, the smallest slave does so if there is no
@@ -276,6 +279,10 @@ impl RouteTable {
             if known && !all_changed {
                 continue;
             }
+            // The topic may have been deleted, and made again without a mapping.
+            if new.is_complete == Some(true) && !new.mappings.contains_key(&name) {
+                self.remove_mapping(&name, broker);
+            }
             let perm = if wipe_write { config.perm & !PERM_WRITE } else { config.perm };
             self.put_row(
                 &name,
@@ -305,6 +312,13 @@ impl RouteTable {
                 self.account.replace(before, row.bytes());
                 self.cache.remove(&name);
             }
+        }
+    }
+
+    fn remove_mapping(&mut self, topic: &str, broker: &str) {
+        let row = self.topics.get_mut(topic).and_then(|topic| topic.row_mut(broker));
+        if let Some(mapping) = row.and_then(|row| row.mapping.take()) {
+            self.account.replace(estimate::of_mapping(&mapping), 0);
         }
     }
 

@@ -141,6 +141,22 @@ fn topics_left_out_stay_unless_registration_is_to_delete_them() {
 }
 
 #[test]
+fn a_broker_of_skua_says_itself_whether_its_list_is_complete() {
+    for (delete, is_complete, expected) in [
+        ("true", false, &["TopicA", "TopicB", "TopicC"][..]),
+        ("false", true, &["TopicA", "TopicC"][..]),
+    ] {
+        let world = World::new(&[("deleteTopicWithBrokerRegistration", delete)]);
+        let mut broker = TestBroker::new("broker-a", 0, "10.0.0.1:10911");
+        broker.register(&world);
+        broker.set_topics(version(2), &[topic("TopicA", 4), topic("TopicC", 4)]);
+        broker.header.is_complete = Some(is_complete);
+        broker.register(&world);
+        assert_eq!(world.topics(), expected);
+    }
+}
+
+#[test]
 fn deleting_with_registration_spares_other_brokers_rows() {
     let world = World::new(&[("deleteTopicWithBrokerRegistration", "true")]);
     let mut a = TestBroker::new("broker-a", 0, "10.0.0.1:10911");

@@ -38,6 +38,8 @@ headers! {
         zone_name: Option<ByteString>,
         /// Only Skua has this: the address for clients in another network.
         external_addr: Option<ByteString>,
+        /// Skua only. True if a master lists all its topics, so that the others are deleted.
+        is_complete: Option<bool>,
     }
 
     /// Java: `RegisterBrokerResponseHeader`.

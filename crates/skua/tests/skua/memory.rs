@@ -53,6 +53,14 @@ fn a_broker_takes_no_more_topics_than_its_name_server_can_read_after_a_restart()
         let (header, _) = connection.call(17, fields, b"").expect("an answer");
         (header["code"] != 0).then(|| header["remark"].to_string())
     });
+    // The route of a deleted topic must not stay, because no quota counts it.
+    for nth in 0..20 {
+        connection.call(215, json!({"topic": format!("T{nth}")}), b"").expect("an answer");
+    }
+    wire::make_topic(&broker.addr, "Later", 1);
+    wait_until("the end of the route", PATIENCE, || {
+        wire::call(&namesrv.addr, 105, json!({"topic": "T0"}), b"").filter(|it| it.0["code"] == 17)
+    });
     namesrv.process.kill();
     namesrv.start_again(&scene);
     wait_until("the route", PATIENCE, || {
