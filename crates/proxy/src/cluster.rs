@@ -261,6 +261,10 @@ impl ClusterState {
         let mut give_up = None;
         let wait = CallTimeout { poll_ms: polls(&request), answer_ms: RESPONSE_TIMEOUT_MS };
         let silence = self.directory.silent_brokers();
+        // A broker would take a request without this mark for one of the user in the proxy's certificate.
+        let is_marked = self.hook.is_some() || forwarded::is_forwarded(&request);
+        let request =
+            if is_marked { request } else { forwarded::mark(request, ([0; 4], 0).into()) };
         let request = match &self.demanded {
             Some(demanded) => demanded.wrap(request),
             None => request,
