@@ -161,6 +161,10 @@ pub enum AuthError {
     UnknownProxy,
     #[error("User:{user} is the brokers' own account, which may not send {request}")]
     NotOfBrokers { user: String, request: &'static str },
+    #[error(
+        "only a super user may map a queue to another broker, because brokers read it there with their own account"
+    )]
+    ForeignQueue,
     #[error("{0} at a name server needs a super user")]
     AtNameServer(&'static str),
     #[error(transparent)]
@@ -193,6 +197,7 @@ impl AuthError {
             | Self::NotBound(_) => AuthCheckKind::Authentication,
             Self::Plain(_)
             | Self::NotOfBrokers { .. }
+            | Self::ForeignQueue
             | Self::AtNameServer(_)
             | Self::Unreadable(_)
             | Self::NoSubject
@@ -440,6 +445,13 @@ impl Authorizer {
             let wanted = [ResourceAccess::topic_or_group(topic, &[Action::Delete])];
             self.check_rules(field(ACCESS_KEY), &wanted, from).is_ok()
         })
+    }
+
+    /// Checks that the signer of `request` may give a static topic queues at other brokers.
+    pub fn check_foreign_queues(&self, request: &Command, from: IpAddr) -> Result<(), AuthError> {
+        let is_open = !self.rules.authorization || self.is_super(request);
+        let checked = if is_open { Ok(()) } else { Err(AuthError::ForeignQueue) };
+        self.tolerate(checked, request.fields.get(ACCESS_KEY), from)
     }
 
     /// Returns true if a super user or an administrator of ACL 1.0 has signed the request.

@@ -67,7 +67,7 @@ impl Broker {
 
     /// Counts new entries of tables for `peer`.
     pub(super) fn table_writer(&self, peer: &dyn Peer) -> TableWriter<'_> {
-        TableWriter::of(&self.tables, &self.store, peer.holder())
+        TableWriter::of(self, peer.holder())
     }
 
     /// Whether [`find_group`](Self::find_group) would create the group.

@@ -50,7 +50,7 @@ pub(super) fn copy_from_master(
         locks.give_back(&group, &Vec::from_iter(mq_set), &client_id);
     } else if let Ok(LockBatchResponse { locked }) = json::from_slice(&answer.body) {
         let now = broker.runtime.monotonic(broker.clock.now());
-        let by = TableWriter::of(&broker.tables, &broker.store, holder.clone());
+        let by = TableWriter::of(broker, holder.clone());
         locks.take(&by, &group, Vec::from_iter(locked), &client_id, now);
     }
 }

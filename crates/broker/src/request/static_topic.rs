@@ -34,6 +34,10 @@ pub(crate) fn update(call: &RequestContext<'_>, request: Command) -> HandlerResu
     if broker.system_topics.contains(topic) || topic.starts_with(names::RETRY_PREFIX) {
         return Err(RequestError::SystemTopic(topic.to_owned()));
     }
+    if mapping.hosted_queues.values().flatten().any(|item| item.bname != broker.identity.name) {
+        let from = call.peer.remote_addr().ip();
+        broker.authorizer.check_foreign_queues(&request, from).map_err(RequestError::Denied)?;
+    }
     broker.tables.static_topics.check(topic, &mapping, header.force == Some(true))?;
     let config = TopicConfig {
         topic_filter_type: TopicFilterType::from_name(&header.topic_filter_type)
@@ -145,7 +149,14 @@ impl LogicalQueueRequest<'_> {
             let outcome = durability::serve(self.call, self.row, request);
             return outcome.map(move |answer| back(&item, answer));
         }
-        let broker = self.call.broker.clone();
+        let RequestContext { broker, peer, now, .. } = *self.call;
+        // The other broker would create the group for the brokers' account, so it counts here for the sender.
+        if let Some(Err(error)) =
+            request.fields.get("consumerGroup").map(|it| broker.find_group(it, &**peer, now))
+        {
+            return reply(Err(error));
+        }
+        let broker = broker.clone();
         ServiceOutcome::Later(Box::pin(async move {
             let answer = forward(&broker, &item, &request).await;
             back(&item, answer)

@@ -13,7 +13,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use skua_acl::UserType;
+use skua_acl::{Authorizer, UserType};
 use skua_protocol::body::{SubscriptionGroupConfig, TopicConfig};
 use skua_protocol::frame::FRAME_LEN_MAX;
 use skua_protocol::memory::MemoryBudget;
@@ -23,6 +23,7 @@ use skua_protocol::{json, names};
 use skua_store::Store;
 
 use super::MetadataTables;
+use crate::broker::Broker;
 use crate::static_topics::Mapping;
 use crate::table_change::{MetadataRecord, TableChanges};
 
@@ -409,6 +410,7 @@ pub(crate) struct TableWriter<'a>(Option<Sender<'a>>);
 struct Sender<'a> {
     tables: &'a MetadataTables,
     store: &'a Store,
+    authorizer: &'a Authorizer,
     owner: QuotaOwner,
 }
 
@@ -416,14 +418,15 @@ impl<'a> TableWriter<'a> {
     /// For entries that the broker needs for its own work, or that another broker has accepted.
     pub(crate) const BROKER: TableWriter<'static> = TableWriter(None);
 
-    pub(crate) fn of(tables: &'a MetadataTables, store: &'a Store, owner: QuotaOwner) -> Self {
-        Self(Some(Sender { tables, store, owner }))
+    pub(crate) fn of(broker: &'a Broker, owner: QuotaOwner) -> Self {
+        let Broker { tables, store, authorizer, .. } = broker;
+        Self(Some(Sender { tables, store, authorizer, owner }))
     }
 
     /// Counts all entries for the sender, or none. The caller then puts them into their table.
     pub(crate) fn admit(&self, entries: &[TableEntry<'_>]) -> Result<(), TableQuotaError> {
         self.check(entries)?;
-        let Some(Sender { tables, store, owner }) = &self.0 else { return Ok(()) };
+        let Some(Sender { tables, store, owner, .. }) = &self.0 else { return Ok(()) };
         let is_full = store.lacks_space() && !self.is_super();
         let charges = &mut *lock(&tables.quota.charges);
         if is_full {
@@ -442,7 +445,7 @@ impl<'a> TableWriter<'a> {
     /// Fails if the entries, which are all of one pool, do not fit. An entry that does not grow always
     /// fits, so that a full table stops no running work.
     pub(crate) fn check(&self, entries: &[TableEntry<'_>]) -> Result<(), TableQuotaError> {
-        let (Some(Sender { tables, store, owner }), Some(first)) = (&self.0, entries.first())
+        let (Some(Sender { tables, store, owner, .. }), Some(first)) = (&self.0, entries.first())
         else {
             return Ok(());
         };
@@ -497,11 +500,13 @@ impl<'a> TableWriter<'a> {
         }
     }
 
-    /// Super users have no limit, because they must be able to repair a broker that is full.
+    /// Super users have no limit, because they must be able to repair a broker that is full. The brokers'
+    /// account has one, because it carries the requests of tenants from other brokers.
     fn is_super(&self) -> bool {
-        let Some(Sender { tables, owner: QuotaOwner::User(name), .. }) = &self.0 else {
+        let Some(Sender { tables, authorizer, owner: QuotaOwner::User(name), .. }) = &self.0 else {
             return false;
         };
         tables.users.acl_table().load().user(name).is_some_and(|it| it.kind == UserType::Super)
+            && !authorizer.is_of_brokers_alone(name)
     }
 }

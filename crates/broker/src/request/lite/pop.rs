@@ -352,7 +352,7 @@ fn from_queue(
         // Held messages cause an event when they are released.
         return cause != Some(QueueUnavailable::Unreadable);
     }
-    let by = TableWriter::of(&broker.tables, &broker.store, pop.holder.clone());
+    let by = TableWriter::of(broker, pop.holder.clone());
     let name = order::entry_name(key);
     let entry = [TableEntry::lite_order(&name, id)];
     if let Err(full) = by.check(&entry) {

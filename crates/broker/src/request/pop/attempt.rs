@@ -249,7 +249,7 @@ fn from_queue(
         if broker.tables.orders.blocks(key, attempt_id, invisible_time, now) {
             return;
         }
-        let by = TableWriter::of(&broker.tables, &broker.store, pop.holder.clone());
+        let by = TableWriter::of(broker, pop.holder.clone());
         if let Err(full) = by.check(&[TableEntry::order(&order::entry_name(key), attempt_id)]) {
             attempt.failed.get_or_insert(full.into());
             return;
@@ -367,7 +367,7 @@ fn take(
             invisible_time: pop.invisible_time,
             offsets: &offsets,
         };
-        TableWriter::of(&broker.tables, &broker.store, pop.holder.clone())
+        TableWriter::of(broker, pop.holder.clone())
             .charge(&TableEntry::order(&order::entry_name(key), popped.attempt_id));
         let counts = broker.tables.orders.popped(key, &popped);
         attempt.texts.add_counts(topic, queue, &counts.each, counts.least);
