@@ -24,6 +24,7 @@ use skua_protocol::request::{
 };
 use skua_protocol::service::{BoxFuture, ConnectionId, Peer, PeerError};
 use skua_protocol::sync::lock;
+use skua_protocol::unclaimed::{Unclaimed, UnclaimedAnswers};
 use skua_protocol::{Command, Millis, RequestCode, json, properties};
 use tokio::sync::oneshot;
 
@@ -56,6 +57,8 @@ pub(crate) struct ClientMemory {
     settings: FairQuota,
     in_flight: FairQuota,
     half: u64,
+    /// The answers of clients, such as the stacks of their threads.
+    unclaimed: Arc<UnclaimedAnswers>,
 }
 
 impl ClientMemory {
@@ -64,6 +67,7 @@ impl ClientMemory {
             settings: FairQuota::default(),
             in_flight: FairQuota::default(),
             half: bytes_max / 2,
+            unclaimed: UnclaimedAnswers::new(usize::try_from(bytes_max).unwrap_or(usize::MAX)),
         }
     }
 }
@@ -187,7 +191,7 @@ impl ClientState {
 
 /// A call that waits for the client's answer.
 struct PendingCall {
-    answer: oneshot::Sender<Result<TelemetryCommand, PeerError>>,
+    answer: oneshot::Sender<Result<Unclaimed<TelemetryCommand>, PeerError>>,
     timeout_ms: u64,
     /// Counted from the first look at it, because whoever calls does not tell the time.
     due: Option<Millis>,
@@ -498,7 +502,8 @@ impl Client {
     pub(crate) fn answered(&self, nonce: &str, answer: TelemetryCommand) {
         let Ok(nonce) = nonce.parse::<u64>() else { return };
         if let Some(call) = self.state().calls.remove(&nonce) {
-            let _ = call.answer.send(Ok(answer));
+            let len = answer.encoded_len();
+            let _ = call.answer.send(Ok(self.memory.unclaimed.hold(answer, len)));
         }
     }
 
@@ -592,7 +597,7 @@ impl Client {
         &self,
         request: &Command,
         timeout_ms: u64,
-    ) -> Result<oneshot::Receiver<Result<TelemetryCommand, PeerError>>, PeerError> {
+    ) -> Result<oneshot::Receiver<Result<Unclaimed<TelemetryCommand>, PeerError>>, PeerError> {
         let (answer, waiting) = oneshot::channel();
         let nonce = {
             let mut state = self.state();
@@ -665,7 +670,7 @@ impl Peer for Client {
         }
         let started = self.start_call(&request, timeout_ms);
         Box::pin(async move {
-            let answer = started?.await.unwrap_or(Err(PeerError::Closed))?;
+            let answer = started?.await.unwrap_or(Err(PeerError::Closed))?.claim()?;
             Ok(Command::success().with_body(body_of_answer(info, answer)))
         })
     }

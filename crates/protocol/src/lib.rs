@@ -36,6 +36,7 @@ pub mod service;
 pub mod sync;
 pub mod tolerated;
 mod topic_queue;
+pub mod unclaimed;
 pub mod units;
 
 pub use command::Command;

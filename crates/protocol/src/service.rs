@@ -63,6 +63,8 @@ pub enum PeerError {
     Timeout(u64),
     #[error("at most {limit} {what} may wait")]
     Full { what: &'static str, limit: u64 },
+    #[error("the answer was dropped for lack of memory, because its client reads too slowly")]
+    Dropped,
 }
 
 /// How a handler answers a request. For one-way requests the caller drops the answer.

@@ -103,6 +103,8 @@ pub enum CallError {
     Closed { addr: String, cause: Arc<str> },
     #[error("too many requests wait for {addr}: {cause}")]
     Full { addr: String, cause: PeerError },
+    #[error("{addr} has answered, but {}", PeerError::Dropped)]
+    Dropped { addr: String },
     /// The next call opens a new connection.
     #[error("{addr} is stopping and asked to go away")]
     GoAway { addr: String },
@@ -227,6 +229,7 @@ impl Client {
             PeerError::Timeout(_) => CallError::Timeout { addr: addr.to_owned(), timeout_ms },
             cause @ PeerError::Full { .. } => CallError::Full { addr: addr.to_owned(), cause },
             PeerError::Closed => closed(addr, &link),
+            PeerError::Dropped => CallError::Dropped { addr: addr.to_owned() },
         })?;
         if answer.code == ResponseCode::GoAway as i32 {
             link.retire();

@@ -398,8 +398,9 @@ impl Connection {
             self.dripped = 0;
             let bytes = before - self.read.bytes.len();
             if command.is_response() {
+                let opaque = command.opaque;
                 let answer = ConnectionMemory::count_answer(&self.registration, command, bytes);
-                let late = !self.link().answer(answer);
+                let late = !self.link().answer(opaque, answer);
                 RemotingMetrics::add(&self.metrics().late_answers, late.into());
                 self.memory.frame_served();
                 continue;

@@ -19,6 +19,7 @@ use skua_protocol::pushes::{EvictableConnection, Outbox};
 use skua_protocol::quota::QuotaOwner;
 use skua_protocol::service::{BoxFuture, ConnectionId, Peer, PeerError};
 use skua_protocol::sync::lock;
+use skua_protocol::unclaimed::Unclaimed;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -65,7 +66,7 @@ struct ConnectionState {
 }
 
 struct PendingCall {
-    answer: oneshot::Sender<Result<Command, PeerError>>,
+    answer: oneshot::Sender<Result<Unclaimed<Command>, PeerError>>,
     due: Instant,
     timeout_ms: u64,
     /// [`ConnectionState::answers`] when the call began.
@@ -73,11 +74,11 @@ struct PendingCall {
 }
 
 /// A call that waits for its answer.
-pub(crate) struct PendingCallGuard(oneshot::Receiver<Result<Command, PeerError>>);
+pub(crate) struct PendingCallGuard(oneshot::Receiver<Result<Unclaimed<Command>, PeerError>>);
 
 impl PendingCallGuard {
     pub(crate) async fn answer(self) -> Result<Command, PeerError> {
-        self.0.await.unwrap_or(Err(PeerError::Closed))
+        self.0.await.unwrap_or(Err(PeerError::Closed))?.claim()
     }
 }
 
@@ -243,10 +244,10 @@ impl ConnectionHandle {
     }
 
     /// Passes an answer to its call. Returns false if no call waits for it.
-    pub(crate) fn answer(&self, response: Command) -> bool {
+    pub(crate) fn answer(&self, opaque: i32, response: Unclaimed<Command>) -> bool {
         let mut state = self.lock();
         (state.answers, state.silent_since) = (state.answers + 1, None);
-        let call = state.calls.remove(&response.opaque);
+        let call = state.calls.remove(&opaque);
         drop(state);
         call.is_some_and(|call| call.answer.send(Ok(response)).is_ok())
     }

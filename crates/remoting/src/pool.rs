@@ -14,6 +14,7 @@ use std::time::Duration;
 use skua_protocol::memory::MemoryBudget;
 use skua_protocol::quota::{QuotaOwner, room};
 use skua_protocol::sync::lock;
+use skua_protocol::unclaimed::UnclaimedAnswers;
 use tokio::time::Instant;
 
 /// Requests up to this length need no reservation, so they pass while long requests wait.
@@ -37,6 +38,8 @@ pub struct MemoryPools {
     /// Unread answers. The length of an answer is not known in advance, so a request that may have
     /// a long answer waits for a [turn](MemoryLease::poll_turn).
     pub answers: Arc<MemoryPool>,
+    /// Answers of peers that wait for a turn in `answers`.
+    pub unclaimed: Arc<UnclaimedAnswers>,
 }
 
 impl MemoryPools {
@@ -50,6 +53,7 @@ impl MemoryPools {
             long_requests: MemoryPool::new("long_requests", budget.long_requests(), patience),
             short_requests: MemoryPool::new("short_requests", budget.short_requests(), patience),
             answers: MemoryPool::new("answers", budget.answers(), patience),
+            unclaimed: UnclaimedAnswers::new(budget.answers()),
         }
     }
 

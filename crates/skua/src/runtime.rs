@@ -181,8 +181,9 @@ impl Network for TcpNetwork {
         let connect_timeout_ms = connect_timeout_ms.unwrap_or(self.calls.connect_timeout_ms);
         let own = ClientOptions { check, connect_timeout_ms, ..self.calls.clone() };
         let Some(ProxiedOptions { holder, hook, handler }) = proxied else {
-            let limits =
+            let mut limits =
                 TransportLimits { frame_len_max: RESPONSE_LEN_MAX, ..TransportLimits::default() };
+            limits.pools.unclaimed = MemoryLimits::get().pools.unclaimed.clone();
             let handler = Arc::new(CloseListener(closed.unwrap_or_default()));
             let client = Client::with_handler(ClientOptions { limits, ..own }, handler);
             return Arc::new(RemotingTransport(client));

@@ -74,7 +74,7 @@ fn call_client(broker: &Broker, group: &str, client: &str, onward: Command) -> H
         answer.await.unwrap_or_else(|cause| {
             let error = match cause {
                 PeerError::Timeout(_) => RequestError::ClientTimeout { group, client, cause },
-                PeerError::Closed | PeerError::Full { .. } => {
+                PeerError::Closed | PeerError::Full { .. } | PeerError::Dropped => {
                     RequestError::ClientCall { group, client, cause }
                 }
             };

@@ -4,6 +4,7 @@ use std::task::{Context, Poll};
 
 use skua_protocol::Command;
 use skua_protocol::quota::keeping;
+use skua_protocol::unclaimed::Unclaimed;
 use tokio::time::Instant;
 
 use crate::in_flight::ResponseContext;
@@ -102,18 +103,22 @@ impl ConnectionMemory {
         self.moved += self.leases.as_ref().map_or(0, |leases| leases.frame.bytes()).min(len as u64);
     }
 
-    /// Lets a long answer of `len` bytes count until its body is dropped, if it is for a proxy's client.
+    /// Lets a long answer of `len` bytes count until its caller takes it. For a proxy's client, it counts
+    /// until its body is dropped.
     pub(crate) fn count_answer(
         of: &ConnectionRegistration,
         mut answer: Command,
         len: usize,
-    ) -> Command {
-        if of.shared.proxied_for.is_some() && len > SMALL_REQUEST_LEN_MAX {
+    ) -> Unclaimed<Command> {
+        if of.shared.proxied_for.is_none() {
+            return of.shared.limits.pools.unclaimed.hold(answer, len);
+        }
+        if len > SMALL_REQUEST_LEN_MAX {
             let mut lease = of.shared.limits.pools.long_requests.lease();
             lease.set(len as u64);
             answer.body = keeping(answer.body, lease);
         }
-        answer
+        Unclaimed::uncounted(answer)
     }
 
     /// Ends the reservation of a frame that was served.

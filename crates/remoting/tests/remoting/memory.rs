@@ -122,6 +122,24 @@ async fn a_client_that_does_not_read_loses_its_answers_to_one_that_waits() {
 }
 
 #[tokio::test]
+async fn answers_that_their_callers_do_not_take_are_bounded() {
+    use futures_util::FutureExt;
+    use skua_remoting::{CallError, Client, ClientOptions};
+    let running = start(TransportLimits::default());
+    let limits = TransportLimits { pools: MemoryPools::new(BUDGET), ..TransportLimits::default() };
+    let client = Client::new(ClientOptions { limits, ..ClientOptions::default() });
+    let addr = running.addr().to_string();
+    let call = |code| Box::pin(client.call(&addr, raw(code, (3 * MIB).to_string()), 60_000));
+    call(ECHO).await.expect("a connection");
+    let mut calls = [BIG; 3].map(call);
+    assert!(calls.iter_mut().all(|call| call.now_or_never().is_none()));
+    call(ECHO).await.expect("it comes after the others");
+    let [first, second, third] = calls;
+    assert!(matches!(first.await, Err(CallError::Dropped { .. })));
+    assert!(second.await.is_ok() && third.await.is_ok());
+}
+
+#[tokio::test]
 async fn a_notice_does_not_cost_a_connection_its_turn() {
     let (running, pools) = start_small(NEVER);
     let mut client = running.client().await;

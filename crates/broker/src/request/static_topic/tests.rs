@@ -117,6 +117,21 @@ fn remapped() -> (TestBroker, TestBroker) {
     (old, new)
 }
 
+/// The other broker serves such requests with the rights and the quota of the brokers' account.
+#[test]
+fn a_tenant_neither_maps_a_queue_to_another_broker_nor_adds_groups_there_for_free() {
+    let guarded = TestBroker::with("authenticationEnabled=true\nauthorizationEnabled=true");
+    let refusal =
+        set(&guarded, 1, &[(0, vec![item(0, "broker-b", 0, 0), item(1, "broker-a", 0, 9)])]);
+    assert!(refusal.remark.is_some_and(|it| it.contains("only a super user")));
+    assert_eq!(set(&guarded, 1, &[(0, vec![item(0, "broker-a", 0, 0)])]).code, 0);
+
+    let (_old, new) = remapped();
+    let (consumer_group, topic) = ("unknown".into(), "S".into());
+    new.request(&UpdateConsumerOffset { consumer_group, topic, queue_id: 0, commit_offset: 1 });
+    assert!(new.broker.tables.groups.contains("unknown"));
+}
+
 /// Another broker would trust such fields, because this broker has signed the request.
 #[test]
 fn fields_that_a_client_adds_are_not_forwarded() {
