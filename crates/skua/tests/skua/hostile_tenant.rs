@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use skua_grpc::proto::{Code, Status};
-use skua_interop::Volume;
+use skua_interop::{Scene, Volume};
 use skua_protocol::RequestCode;
 use skua_protocol::permission::RequiredPermission;
 use skua_protocol::request_code::{RequestEffect, ServerKind};
@@ -233,6 +233,7 @@ fn can_flood(kind: RequestKind) -> bool {
 /// Returns the requests that were accepted with extreme values.
 fn attack_and_check(
     cluster: &mut Cluster,
+    scene: &Scene,
     seed: u64,
     kinds: &[RequestKind],
 ) -> Result<Vec<RequestKind>> {
@@ -257,7 +258,7 @@ fn attack_and_check(
         }
         cluster.check_idle_log()?;
         cluster.check_idle_threads()?;
-        cluster.check_restart(Random(seed).one_in(2))
+        cluster.check_restart(scene, Random(seed).one_in(2))
     };
     rest().with_context(|| {
         flooded.map_or("no flood".to_owned(), |kind| {
@@ -279,7 +280,7 @@ fn run(seed: u64, kinds: &[RequestKind]) -> Result<Vec<RequestKind>> {
         _ => Topology::Single,
     };
     let mut cluster = Cluster::start(&scene, topology)?;
-    let result = attack_and_check(&mut cluster, seed, kinds);
+    let result = attack_and_check(&mut cluster, &scene, seed, kinds);
     match (result, cluster.check_no_panic()) {
         (Err(error), Err(panic)) => Err(error.context(panic)),
         (result, no_panic) => no_panic.and(result),
@@ -356,5 +357,5 @@ fn others_are_served_while_a_tenant_attacks_a_small_broker_for_long() {
     });
     cluster.check_no_panic().expect("no panic");
     cluster.forget_bobs_view();
-    cluster.check_restart(true).expect("the broker starts again");
+    cluster.check_restart(&scene, true).expect("the broker starts again");
 }

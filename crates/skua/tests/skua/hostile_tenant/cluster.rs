@@ -176,7 +176,8 @@ impl Cluster {
         let limit = format!("memoryLimitMiB={MEMORY_LIMIT_MIB}");
         let controller = (topology == Topology::Controlled)
             .then(|| Controllers::start(scene, Kind::Skua, 1, &[ACCOUNTS, &limit]));
-        let namesrv = Namesrv::start(scene, Kind::Skua);
+        let small = Tuning { settings: vec![limit.clone().leak()], java_options: None };
+        let namesrv = Namesrv::start_tuned(scene, Kind::Skua, &small);
         let peers =
             Vec::from_iter((0..size).map(|nth| format!("n{nth}-127.0.0.1:{}", free_port())));
         let start = |nth| {
@@ -458,8 +459,12 @@ impl Cluster {
     }
 
     /// Checks the service before and after a crash or an orderly stop of the master. A controller crashes.
-    pub(super) fn check_restart(&mut self, crashes: bool) -> Result<()> {
+    pub(super) fn check_restart(&mut self, scene: &Scene, crashes: bool) -> Result<()> {
         self.check_service()?;
+        // The broker must now register everything at once.
+        self.namesrv.process.kill();
+        self.namesrv.start_again(scene);
+        self.check_service().context("after the restart of the name server")?;
         if let Some(controller) = &mut self.controller {
             controller.processes[0].kill();
             controller.launch(0);
