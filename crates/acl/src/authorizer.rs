@@ -343,7 +343,10 @@ impl Authorizer {
         let rules = &self.rules;
         let mut receiver = BindingAudience::At(arrival.to);
         if forwarded::is_forwarded(request) {
-            let client = self.client_of_broker(request, &arrival);
+            // A sender with all rights gains nothing by a lie, and its client must not get these rights.
+            let claimed = forwarded::client(request)
+                .filter(|client| !client.ip().is_unspecified() && self.is_white(arrival.from.ip()));
+            let client = self.client_of_broker(request, &arrival).or(claimed);
             forwarded::settle(request, client);
             if client.is_some() || rules.brokers.is_none() && arrival.is_from_replica {
                 receiver = BindingAudience::Another;

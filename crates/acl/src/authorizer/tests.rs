@@ -43,6 +43,20 @@ fn acl_table() -> AclTable {
 }
 
 #[test]
+fn a_broker_in_a_white_list_does_not_lend_its_rights_to_a_client() {
+    let authorizer = authorizer(AuthorizerOptions { plain: true, ..AuthorizerOptions::default() });
+    let mut lists = plain::PlainAcl::default();
+    lists.add("globalWhiteRemoteAddresses: [10.1.1.*]").expect("valid");
+    authorizer.set_plain(lists);
+    let forwarded_for = |client: [u8; 4]| {
+        let request = Command::raw_request(RequestCode::EndTransaction, ExtFields::new());
+        check(&authorizer, &forwarded::mark(request, (client, 1).into()), [10, 1, 1, 1].into())
+    };
+    assert_eq!(forwarded_for([10, 1, 1, 2]), Ok(()));
+    assert_eq!(forwarded_for([10, 2, 2, 2]), Err(plain::PlainAclError::NoAccessKey.into()));
+}
+
+#[test]
 fn white_lists_make_no_exception_from_the_demand_of_a_proxy() {
     let proxy = Credentials::new("root", "rootpass");
     let authorizer = authorizer(AuthorizerOptions {
