@@ -33,7 +33,7 @@ use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::sync::{Arc, Mutex};
 
 use arc_swap::{ArcSwap, Guard};
-use skua_acl::{AclTable, AclTableError, Authorizer, ClusterKeys};
+use skua_acl::{AclTable, Authorizer, ClusterKeys};
 use skua_config::Settings;
 use skua_protocol::Millis;
 use skua_protocol::message_id::UniqueIdSource;
@@ -302,12 +302,12 @@ impl Broker {
         &self.authorizer
     }
 
-    /// Changes users and rules without a request.
-    pub fn change_acl_table(
+    /// Adds the accounts of ACL 1.0 that are no users yet. Returns their number.
+    pub fn migrate_users(
         &self,
-        change: impl FnOnce(&AclTable) -> Result<AclTable, AclTableError>,
-    ) -> Result<(), UserChangeError> {
-        self.tables.users.change(change)
+        lists: &skua_acl::plain::PlainAcl,
+    ) -> Result<usize, UserChangeError> {
+        self.tables.users.migrate(lists)
     }
 
     /// Takes the new content of `clusterKeyFile`. May wait for the disk.

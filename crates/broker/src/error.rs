@@ -483,9 +483,9 @@ impl From<UserChangeError> for RequestError {
             UserChangeError::Table(error) => Self::Table(error),
             UserChangeError::Save(error) => Self::Save(error),
             UserChangeError::TooLong { len } => Self::UsersTooLong { len },
-            UserChangeError::OtherKey | UserChangeError::Configured(_) => {
-                Self::Other(error.to_string())
-            }
+            UserChangeError::OtherKey
+            | UserChangeError::Configured(_)
+            | UserChangeError::Migrated(_) => Self::Other(error.to_string()),
         }
     }
 }

@@ -7,11 +7,13 @@
 pub(crate) mod cipher;
 mod logged;
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
 use serde::Deserialize;
+use skua_acl::plain::PlainAcl;
 use skua_acl::{
     AclTable, AclTableError, AuthorizerOptions, BrokerAccountIsAdmin, Credentials,
     CredentialsError, User, UserType, WhiteList, is_placeholder,
@@ -71,6 +73,11 @@ pub enum UserChangeError {
          user from the files of all brokers and restart them first, or disable the user"
     )]
     Configured(String),
+    #[error(
+        "the next start would copy {0} from the lists of RocketMQ 4 again. Remove migrateAuthFromV1Enabled \
+         from the files of all brokers and restart them first, or disable the user"
+    )]
+    Migrated(String),
 }
 
 pub(crate) struct UserTable {
@@ -80,6 +87,8 @@ pub(crate) struct UserTable {
     changing: Mutex<usize>,
     /// The users in the configuration.
     configured: AclTable,
+    /// The accounts that each start copies from the lists of ACL 1.0.
+    migrated: Mutex<BTreeSet<String>>,
     /// The name of the brokers' account.
     brokers: Option<String>,
     /// Locked after `changing`, and never during a write.
@@ -100,6 +109,7 @@ impl UserTable {
             configured: configured_users(config)?,
             brokers: inner_credentials(config)?.map(|it| it.access_key().to_owned()),
             logged: Mutex::default(),
+            migrated: Mutex::default(),
         };
         lock(&users.logged).cipher = cipher;
         warn_of_passwords(&users.acl_table.load(), &users.configured);
@@ -165,6 +175,9 @@ impl UserTable {
         {
             return Err(UserChangeError::Configured(name.to_owned()));
         }
+        if is_deleted && lock(&self.migrated).contains(name) {
+            return Err(UserChangeError::Migrated(name.to_owned()));
+        }
         if is_master {
             acl_table.version = now.0.max(acl_table.version.saturating_add(1));
             if acl_table.origin == 0 {
@@ -195,6 +208,14 @@ impl UserTable {
             journal.note(name);
         }
         Ok(())
+    }
+
+    /// Adds the accounts of ACL 1.0 that are no users yet. Returns their number.
+    pub(crate) fn migrate(&self, lists: &PlainAcl) -> Result<usize, UserChangeError> {
+        *lock(&self.migrated) = lists.accounts.keys().cloned().collect();
+        let before = self.count();
+        self.change(|stored| lists.migrate(stored))?;
+        Ok(self.count() - before)
     }
 
     pub(crate) fn count(&self) -> usize {

@@ -36,12 +36,6 @@ pub enum AclFileError {
     GlobalWhitelist(AddressError),
 }
 
-/// The result of copying the accounts of ACL 1.0 into an ACL table.
-pub struct AclMigration {
-    pub acl_table: AclTable,
-    pub users: usize,
-}
-
 /// The most nodes that anchors and aliases may add.
 const YAML_ALIAS_NODES_MAX: usize = 100_000;
 
@@ -97,8 +91,8 @@ impl PlainAcl {
 
     /// Copies the accounts into users with rules (Java: `AuthMigrator`). Accounts whose name a user
     /// already has are skipped.
-    pub fn migrate(&self, acl_table: &AclTable) -> Result<AclMigration, AclTableError> {
-        let mut migrated = AclMigration { acl_table: acl_table.clone(), users: 0 };
+    pub fn migrate(&self, acl_table: &AclTable) -> Result<AclTable, AclTableError> {
+        let mut migrated = acl_table.clone();
         let mut accounts: Vec<_> = self.accounts.values().collect();
         accounts.sort_by(|a, b| a.access_key.cmp(&b.access_key));
         for account in accounts {
@@ -107,11 +101,8 @@ impl PlainAcl {
             }
             let kind = if account.admin { UserType::Super } else { UserType::Normal };
             let user = User::new(&account.access_key, &account.secret, kind);
-            migrated.acl_table = migrated
-                .acl_table
-                .with_user(user)
-                .with_policies(&account.access_key, policies(account))?;
-            migrated.users += 1;
+            migrated =
+                migrated.with_user(user).with_policies(&account.access_key, policies(account))?;
         }
         Ok(migrated)
     }
@@ -127,18 +118,24 @@ fn policies(account: &Account) -> Vec<Policy> {
         };
         PolicyEntry { resource, actions, sources: Vec::new(), decision }
     };
-    let mut custom: Vec<PolicyEntry> = Vec::new();
-    for (kind, named) in
-        [(ResourceType::Topic, &account.topics), (ResourceType::Group, &account.groups)]
-    {
+    let (mut custom, mut default) = (Vec::new(), Vec::new());
+    for (kind, named, of_others) in [
+        (ResourceType::Topic, &account.topics, account.default_topic),
+        (ResourceType::Group, &account.groups, account.default_group),
+    ] {
+        default.push(entry(Resource::any(kind), of_others));
         let mut named: Vec<_> = named.iter().collect();
         named.sort_by_key(|(name, _)| *name);
-        custom.extend(named.into_iter().map(|(name, p)| entry(Resource::literal(kind, name), *p)));
+        for (name, own) in named {
+            custom.push(entry(Resource::literal(kind, name), *own));
+            // A rule that allows one action leaves the other one to the default. In the lists, it forbids it.
+            if own.publish && !own.subscribe && of_others.subscribe
+                || own.subscribe && !own.publish && of_others.publish
+            {
+                default.push(entry(Resource::literal(kind, name), Permission::DENY));
+            }
+        }
     }
-    let default = vec![
-        entry(Resource::any(ResourceType::Topic), account.default_topic),
-        entry(Resource::any(ResourceType::Group), account.default_group),
-    ];
     let policy =
         |kind, entries: Vec<PolicyEntry>| (!entries.is_empty()).then_some(Policy { kind, entries });
     [policy(PolicyType::Custom, custom), policy(PolicyType::Default, default)]

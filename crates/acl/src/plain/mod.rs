@@ -18,7 +18,7 @@ use crate::resource::{Action, ResourceType};
 use crate::sign::{ACCESS_KEY, SignatureCoverage, SigningKey};
 
 pub use address::{AddressError, AddressPattern};
-pub use file::{AclFileError, AclMigration};
+pub use file::AclFileError;
 
 /// The rights of an account on a topic or group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -169,9 +169,8 @@ fn an_account_of_two_files_stays_as_the_first_has_it() {
 
 #[test]
 fn accounts_become_users_with_the_same_rights() {
-    let migrated = rules().migrate(&AclTable::default()).expect("few users");
-    assert_eq!(migrated.users, 2);
-    let acl_table = migrated.acl_table;
+    let acl_table = rules().migrate(&AclTable::default()).expect("few users");
+    assert_eq!(acl_table.count(), 2);
     assert_eq!(acl_table.user("rocketmq2").expect("an admin").kind, UserTypeOf::Super);
     let may = |kind, name: &str, actions: &'static [Action]| {
         let access = ResourceAccess { kind, name: name.to_owned(), actions };
@@ -181,7 +180,34 @@ fn accounts_become_users_with_the_same_rights() {
     assert!(!may(ResourceType::Topic, "topicC", &[Action::Pub]));
     assert!(!may(ResourceType::Topic, "other", &[Action::Sub]));
     assert!(may(ResourceType::Group, "other", &[Action::Sub]));
-    assert_eq!(rules().migrate(&acl_table).expect("again").users, 0);
+    assert_eq!(rules().migrate(&acl_table).expect("again").to_json(), acl_table.to_json());
+}
+
+#[test]
+fn no_pair_of_a_default_and_a_rule_changes_its_meaning_in_the_migration() {
+    const ALL: [&str; 4] = ["DENY", "PUB", "SUB", "PUB|SUB"];
+    for (default, own) in ALL.into_iter().flat_map(|default| ALL.map(|own| (default, own))) {
+        let mut lists = PlainAcl::default();
+        let account = format!(
+            "accounts:\n- {{accessKey: somebody, secretKey: 12345678, defaultTopicPerm: {default}, \
+             defaultGroupPerm: {default}, topicPerms: [A={own}], groupPerms: [A={own}]}}"
+        );
+        lists.add(&account).expect("valid");
+        let users = lists.migrate(&AclTable::default()).expect("one user");
+        let from = ABROAD.parse().expect("an address");
+        for (kind, actions) in [
+            (ResourceType::Topic, &[Action::Pub]),
+            (ResourceType::Topic, &[Action::Sub]),
+            (ResourceType::Group, &[Action::Sub]),
+        ] {
+            for name in ["A", "B"] {
+                let access = ResourceAccess { kind, name: name.to_owned(), actions };
+                let after = users.authorize("somebody", &access, from).is_ok();
+                let before = lists.allow(Some("somebody"), &[access], from).is_ok();
+                assert_eq!(after, before, "{default} {own} {kind:?} {name} {actions:?}");
+            }
+        }
+    }
 }
 
 use crate::acl_table::UserType as UserTypeOf;

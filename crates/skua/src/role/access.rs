@@ -5,8 +5,8 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, bail};
+use skua_acl::Authorizer;
 use skua_acl::plain::{PlainAcl, file::FILE_LEN_MAX};
-use skua_acl::{AclTable, Authorizer};
 use skua_broker::{Broker, configured_users};
 use skua_config::{BrokerRole, Settings};
 
@@ -92,7 +92,9 @@ pub(crate) fn start_authorizer(
         None => {}
     }
     if auth.migrate_auth_from_v1_enabled {
-        migrate(broker, &PlainAclFiles::of(settings, "migrateAuthFromV1Enabled")?.read()?.0)?;
+        let (lists, _) = PlainAclFiles::of(settings, "migrateAuthFromV1Enabled")?.read()?;
+        let users = broker.migrate_users(&lists)?;
+        tracing::info!(users, "accounts of ACL 1.0 were added as users");
     }
     if auth.authentication_enabled && broker.acl_table().load().is_empty() {
         bail!(NO_USER_TEXT);
@@ -133,17 +135,6 @@ async fn follow_cluster_keys(path: String, broker: Weak<Broker>) {
 
 fn tell(rules: &PlainAcl) {
     tracing::info!(accounts = rules.accounts.len(), "access control lists are active");
-}
-
-fn migrate(broker: &Broker, rules: &PlainAcl) -> anyhow::Result<()> {
-    let mut users = 0;
-    broker.change_acl_table(|acl_table: &AclTable| {
-        let migrated = rules.migrate(acl_table)?;
-        users = migrated.users;
-        Ok(migrated.acl_table)
-    })?;
-    tracing::info!(users, "accounts of ACL 1.0 were added as users");
-    Ok(())
 }
 
 /// The state of a file when it was read.

@@ -75,7 +75,7 @@ pub fn file(data: &[u8]) {
         assert_eq!(rules.check(&unsigned, HERE, "C").is_ok(), by_address, "{key}");
     }
     if let Ok(migrated) = rules.migrate(&AclTable::default()) {
-        let written = migrated.acl_table.to_json();
+        let written = migrated.to_json();
         assert_eq!(AclTable::from_json(&written).expect("what was written").to_json(), written);
     }
 }

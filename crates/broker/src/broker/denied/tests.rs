@@ -39,7 +39,7 @@ fn tenants(conf: &str) -> TestBroker {
                 acl_table.clone().with_user(User::new(user, "secret", UserType::Normal));
             acl_table.put_acl(Some(&format!("User:{user}")), &acl)
         };
-        test.broker.change_acl_table(change).expect("saved");
+        test.broker.tables.users.change(change).expect("saved");
         test.create_topic(TopicConfig::new(topic, 1, 6));
     }
     test

@@ -301,3 +301,13 @@ fn an_entry_that_would_not_fit_into_a_file_of_the_log_is_refused() {
     assert!(fill(&test, &admin, forbid).contains("the limit for one entry"));
     assert_eq!(ask(&test, &admin, make_topic("T", 1)).code, 0);
 }
+
+#[test]
+fn a_user_is_not_deleted_while_each_start_would_copy_it_from_the_old_lists() {
+    let (test, mut lists) = (TestBroker::with(SMALL), skua_acl::plain::PlainAcl::default());
+    lists.add("accounts: [{accessKey: somebody, secretKey: 12345678}]").expect("valid");
+    assert_eq!(test.broker.migrate_users(&lists).expect("saved"), 1);
+    let delete = skua_protocol::request::AuthDeleteUser { username: Some("somebody".into()) };
+    let answer = ask(&test, &peer(1, "admin"), Command::request(&delete));
+    assert!(answer.remark.is_some_and(|it| it.contains("migrateAuthFromV1Enabled")));
+}
