@@ -100,10 +100,10 @@ pub fn may_take(whole: u64, taken: u64, own: u64) -> bool {
 }
 
 /// Counts how much of a resource each holder has, for [`may_take`].
-#[derive(Clone, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct FairQuota(Arc<Mutex<QuotaCounts>>);
 
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct QuotaCounts {
     taken: u64,
     by_holder: HashMap<QuotaOwner, u64>,

@@ -405,8 +405,10 @@ impl Connection {
                 self.memory.frame_served();
                 continue;
             }
-            let ticket = ResponseContext::new(&command, bytes, now);
-            if ticket.needs_turn() && !self.has_turn(cx) {
+            let mut ticket = ResponseContext::new(&command, bytes, now);
+            if let Err(why) = ConnectionMemory::admit(&self.registration, &mut ticket) {
+                self.answer(&ticket, Command::error(ResponseCode::SystemBusy, why));
+            } else if ticket.needs_turn() && !self.has_turn(cx) {
                 self.memory.hold(&ticket);
                 self.deferred = Some(Box::new((ticket, command)));
             } else {

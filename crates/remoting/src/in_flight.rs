@@ -6,6 +6,7 @@ use std::task::{Context, Poll, ready};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use skua_protocol::command::Command;
+use skua_protocol::quota::QuotaPermit;
 use skua_protocol::service::{BoxFuture, ServiceOutcome};
 use skua_protocol::{RequestCode, ResponseCode};
 use tokio::sync::oneshot;
@@ -47,6 +48,9 @@ pub(crate) struct ResponseContext {
     pub opaque: i32,
     pub one_way: bool,
     pub bytes: usize,
+    pub field_count: usize,
+    /// See [`MemoryPools::large_polls`](crate::pool::MemoryPools::large_polls).
+    pub permit: Option<Box<QuotaPermit>>,
     pub read_at: Instant,
     pub has_waited: bool,
 }
@@ -55,7 +59,8 @@ impl ResponseContext {
     pub(crate) fn new(request: &Command, bytes: usize, read_at: Instant) -> Self {
         let Command { code, opaque, .. } = *request;
         let one_way = request.is_one_way();
-        Self { code, opaque, one_way, bytes, read_at, has_waited: false }
+        let field_count = request.fields.len();
+        Self { code, opaque, one_way, bytes, field_count, permit: None, read_at, has_waited: false }
     }
 
     /// True if the request hides messages from other consumers, also if nobody reads its answer.

@@ -12,7 +12,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use skua_protocol::memory::MemoryBudget;
-use skua_protocol::quota::{QuotaOwner, room};
+use skua_protocol::quota::{FairQuota, QuotaOwner, room};
 use skua_protocol::sync::lock;
 use skua_protocol::unclaimed::UnclaimedAnswers;
 use tokio::time::Instant;
@@ -35,6 +35,9 @@ pub struct MemoryPools {
     pub long_requests: Arc<MemoryPool>,
     /// Unanswered short requests. If the pool is full, no connection gets more than an equal share.
     pub short_requests: Arc<MemoryPool>,
+    /// The large ones among those that may wait long. Each connection may have one request beyond its
+    /// share, so each user has a share of these, too.
+    pub large_polls: FairQuota,
     /// Unread answers. The length of an answer is not known in advance, so a request that may have
     /// a long answer waits for a [turn](MemoryLease::poll_turn).
     pub answers: Arc<MemoryPool>,
@@ -52,6 +55,7 @@ impl MemoryPools {
         Self {
             long_requests: MemoryPool::new("long_requests", budget.long_requests(), patience),
             short_requests: MemoryPool::new("short_requests", budget.short_requests(), patience),
+            large_polls: FairQuota::default(),
             answers: MemoryPool::new("answers", budget.answers(), patience),
             unclaimed: UnclaimedAnswers::new(budget.answers()),
         }

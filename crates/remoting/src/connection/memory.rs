@@ -17,6 +17,10 @@ use crate::shared::ConnectionRegistration;
 const FILTER_REQUEST_LEN_MAX: usize = (64 << 10) + SMALL_REQUEST_LEN_MAX;
 /// The memory that an unanswered short request needs besides its frame.
 const REQUEST_OVERHEAD: u64 = 1024;
+/// The memory of a field besides its text.
+const FIELD_OVERHEAD: u64 = 32;
+/// Each connection of a port can afford one waiting request with this memory.
+const SMALL_POLL_BYTES_MAX: u64 = 4096;
 
 #[derive(Default)]
 pub(super) struct ConnectionMemory {
@@ -144,11 +148,33 @@ impl ConnectionMemory {
         self.leases(pools).answers.set(queued as u64);
     }
 
+    /// Counts a large request that may wait long for its sender. The error is the text of the refusal.
+    pub(crate) fn admit(
+        of: &ConnectionRegistration,
+        ticket: &mut ResponseContext,
+    ) -> Result<(), String> {
+        let bytes = memory_of(ticket);
+        if bytes <= SMALL_POLL_BYTES_MAX || !ticket.needs_turn() || is_long(ticket) {
+            return Ok(());
+        }
+        let (pools, holder) = (&of.shared.limits.pools, of.holder());
+        let limit = pools.short_requests.limit() / 2;
+        if !pools.large_polls.has_room(limit, &holder, bytes) {
+            pools.short_requests.count_wait();
+            return Err(format!(
+                "the large requests of {holder} that wait have used up their share of {limit} bytes: \
+                 use shorter filters, or give the server more memory"
+            ));
+        }
+        ticket.permit = Some(Box::new(pools.large_polls.take(holder, bytes)));
+        Ok(())
+    }
+
     /// Counts a request that is not answered at once.
     pub(crate) fn hold(&mut self, ticket: &ResponseContext) {
         match ticket.bytes as u64 {
             bytes if is_long(ticket) => self.long_bytes += bytes,
-            bytes => self.short_bytes += bytes + REQUEST_OVERHEAD,
+            _ => self.short_bytes += memory_of(ticket),
         }
     }
 
@@ -158,7 +184,7 @@ impl ConnectionMemory {
                 self.long_bytes -= bytes;
                 self.moved += bytes;
             }
-            bytes => self.short_bytes -= bytes + REQUEST_OVERHEAD,
+            _ => self.short_bytes -= memory_of(ticket),
         }
     }
 
@@ -213,6 +239,10 @@ impl ConnectionMemory {
         leases.request_pace.check(&pools.long_requests, now)?;
         leases.answer_pace.check(&pools.answers, now)
     }
+}
+
+fn memory_of(ticket: &ResponseContext) -> u64 {
+    ticket.bytes as u64 + FIELD_OVERHEAD * ticket.field_count as u64 + REQUEST_OVERHEAD
 }
 
 /// Whether an unanswered request must leave its pool soon. A long poll may stay, also with a long filter.

@@ -165,6 +165,22 @@ async fn a_long_poll_with_a_long_filter_does_not_count_as_a_long_request() {
 }
 
 #[tokio::test]
+async fn large_polls_of_one_client_have_a_share_however_many_connections_it_has() {
+    let (running, pools) = start_small(NEVER);
+    let mut clients = Vec::new();
+    for opaque in 10..110 {
+        let mut client = running.client().await;
+        client.send(opaque, raw(PARK, vec![1; 60_000])).await;
+        // The refusal, or else the answer to the next request.
+        client.send(2, raw(ECHO, "")).await;
+        client.answer().await;
+        clients.push(client);
+    }
+    assert!((40..70).contains(&running.service.parked()));
+    assert!(pools.short_requests.held() <= pools.short_requests.limit() / 2);
+}
+
+#[tokio::test]
 async fn a_connection_with_more_than_its_share_of_waiting_requests_is_not_read() {
     let (running, pools) = start_small(Duration::from_millis(100));
     let mut others = pools.short_requests.lease();
@@ -172,18 +188,18 @@ async fn a_connection_with_more_than_its_share_of_waiting_requests_is_not_read()
     let (mut greedy, mut modest) = (running.client().await, running.client().await);
     modest.ask(0, raw(ECHO, "")).await;
     let sending = tokio::spawn(async move {
-        for opaque in 1..=1000 {
-            greedy.send(opaque, raw(PARK, vec![0; 3900])).await;
+        for opaque in 1..=1400 {
+            greedy.send(opaque, raw(PARK, vec![0; 2500])).await;
         }
         greedy
     });
     let metrics = running.metrics();
     until("the pause", || metrics.connections_paused_now.load(SeqCst) == 1).await;
-    assert!(running.service.parked() < 900);
+    assert!(running.service.parked() < 1250);
     modest.send(5000, raw(PARK, "")).await;
     modest.ask(0, raw(ECHO, "")).await;
     drop(others);
-    until("the other requests", || running.service.parked() == 1001).await;
+    until("the other requests", || running.service.parked() == 1401).await;
     drop(sending);
 }
 
