@@ -38,6 +38,8 @@ const POOL_BYTES_MIN: u64 = 4 << 20;
 const FULL_DISK_ALLOWANCE: u64 = 4 << 20;
 /// The memory of a queue that is in use.
 const QUEUE_BYTES: usize = 512;
+/// A queue with one message takes a block of the disk for its folder, and one for its file.
+const DISK_BLOCK_BYTES: u64 = 4096;
 /// All topics must fit into one registration, even if their text cannot be compressed.
 const REGISTRATION_LEN_MAX: u64 = (FRAME_LEN_MAX - (1 << 20)) as u64;
 /// A name server needs at most this many bytes of memory for each byte that a registration is counted with.
@@ -77,6 +79,8 @@ pub(crate) struct TableEntry<'a> {
     overhead: usize,
     /// At most its bytes in a registration at a name server.
     registered: usize,
+    /// The least disk space of its queues, once each has a message.
+    of_queues: u64,
 }
 
 impl<'a> TableEntry<'a> {
@@ -88,7 +92,8 @@ impl<'a> TableEntry<'a> {
             Table::Modes | Table::Mappings => 768,
             Table::Forbidden | Table::Deletions | Table::Locks => 384,
         };
-        Self { table, name, len: json_len(name) + len, overhead, registered: 0 }
+        let of_queues = if table == Table::LightQueues { disk_space_of(1) } else { 0 };
+        Self { table, name, len: json_len(name) + len, overhead, registered: 0, of_queues }
     }
 
     pub(crate) fn of_text(table: Table, name: &'a str, value: &str) -> Self {
@@ -102,6 +107,7 @@ impl<'a> TableEntry<'a> {
         entry.registered = config.topic_name.len() + 48 + texts;
         let queues = config.read_queue_nums.get().max(config.write_queue_nums.get());
         entry.overhead += QUEUE_BYTES * usize::try_from(queues).unwrap_or(0);
+        entry.of_queues = disk_space_of(u64::try_from(queues).unwrap_or(0));
         entry
     }
 
@@ -153,6 +159,11 @@ impl<'a> TableEntry<'a> {
             _ => self.name.len() <= NAME_LEN_MAX,
         }
     }
+}
+
+/// The least disk space of a topic with so many queues.
+fn disk_space_of(queues: u64) -> u64 {
+    (1 + 2 * queues) * DISK_BLOCK_BYTES
 }
 
 /// At least the bytes of a text in a record, where JSON escapes some characters.
@@ -226,6 +237,7 @@ impl Usage {
 struct Charge {
     bytes: u64,
     registered: u64,
+    of_queues: u64,
     owner: Option<QuotaOwner>,
 }
 
@@ -237,6 +249,8 @@ struct Charges {
     definitions: Usage,
     of_consumers: Usage,
     registration: Usage,
+    /// The disk space of queues. Their files are written late, so the store cannot refuse a send for them.
+    of_queues: Usage,
     /// The bytes that were written since the disk is full.
     on_full_disk: Usage,
 }
@@ -254,12 +268,15 @@ impl Charges {
     fn set(&mut self, entry: &TableEntry<'_>, owner: Option<&QuotaOwner>) {
         let old = self.remove(entry.table, entry.name);
         // The store keeps all queues of a topic that gets fewer.
-        let kept = old.as_ref().filter(|_| entry.table == Table::Topics).map_or(0, |old| old.bytes);
+        let kept = old.as_ref().filter(|_| entry.table == Table::Topics);
+        let bytes = entry.memory().max(kept.map_or(0, |old| old.bytes));
+        let of_queues = entry.of_queues.max(kept.map_or(0, |old| old.of_queues));
         let owner = owner.cloned().or(old.and_then(|old| old.owner));
-        let (bytes, registered) = (entry.memory().max(kept), entry.registered as u64);
+        let registered = entry.registered as u64;
         self.pool(entry.table).add(bytes, owner.as_ref());
         self.registration.add(registered, owner.as_ref());
-        let charge = Charge { bytes, registered, owner };
+        self.of_queues.add(of_queues, owner.as_ref());
+        let charge = Charge { bytes, registered, of_queues, owner };
         self.entries
             .entry(entry.table)
             .or_default()
@@ -275,6 +292,7 @@ impl Charges {
     fn refund(&mut self, table: Table, charge: &Charge) {
         self.pool(table).remove(charge.bytes, charge.owner.as_ref());
         self.registration.remove(charge.registered, charge.owner.as_ref());
+        self.of_queues.remove(charge.of_queues, charge.owner.as_ref());
     }
 
     /// The log keeps the deletion of a topic or a light queue. It counts for the one who made them.
@@ -388,8 +406,7 @@ impl TableQuota {
         let budget = self.budget;
         let of_memory =
             if table.is_of_consumers() { budget.queue_locks() } else { budget.definitions() };
-        let of_disk = store.disk_use().total_bytes.map_or(u64::MAX, |bytes| bytes / DISK_SHARE);
-        (of_memory as u64, "memory").min((of_disk.max(POOL_BYTES_MIN), "disk space"))
+        (of_memory as u64, "memory").min((disk_limit(store), "disk space"))
     }
 
     /// How much of its limit the fullest pool takes. From 87 on, one user may get no more.
@@ -400,8 +417,13 @@ impl TableQuota {
         };
         let of_registration =
             lock(&self.charges).registration.taken * 100 / self.registration_len_max();
-        percent(Table::Topics).max(percent(Table::Locks)).max(of_registration)
+        let of_queues = lock(&self.charges).of_queues.taken * 100 / disk_limit(store);
+        percent(Table::Topics).max(percent(Table::Locks)).max(of_registration).max(of_queues)
     }
+}
+
+fn disk_limit(store: &Store) -> u64 {
+    store.disk_use().total_bytes.map_or(u64::MAX, |bytes| (bytes / DISK_SHARE).max(POOL_BYTES_MIN))
 }
 
 /// The sender of a request that may add entries.
@@ -451,9 +473,9 @@ impl<'a> TableWriter<'a> {
         };
         let len_max = ENTRY_LEN_MAX.min(store.commit_log_file_size() / 2);
         let (limit, scarce) = tables.quota.limit(first.table, store);
-        let is_super = self.is_super();
+        let (is_super, disk_limit) = (self.is_super(), disk_limit(store));
         let charges = &mut *lock(&tables.quota.charges);
-        let (mut growth, mut registered) = (0, 0);
+        let (mut growth, mut registered, mut of_queues) = (0, 0, 0);
         for entry in entries {
             let old = charges.get(entry.table, entry.name);
             let name = || names::shown(entry.name);
@@ -467,6 +489,7 @@ impl<'a> TableWriter<'a> {
             growth += entry.memory().saturating_sub(old.map_or(0, |old| old.bytes));
             registered +=
                 (entry.registered as u64).saturating_sub(old.map_or(0, |old| old.registered));
+            of_queues += entry.of_queues.saturating_sub(old.map_or(0, |old| old.of_queues));
         }
         // A longer registration would take all routes away, so super users have a limit, too. Only a
         // frame limits them, because a name server's estimate is careful.
@@ -480,17 +503,28 @@ impl<'a> TableWriter<'a> {
             let owner = owner.clone();
             return Err(TableQuotaError::Registration { name, owner, taken, own, limit: len_max });
         }
-        let pool = charges.pool(first.table);
-        if growth == 0 || is_super || pool.has_room(limit, owner, growth) {
-            return Ok(());
-        }
+        let check = |pool: &Usage, what, growth, limit, scarce| {
+            if growth == 0 || is_super || pool.has_room(limit, owner, growth) {
+                return Ok(());
+            }
+            let (name, taken, own) = (names::shown(first.name), pool.taken, pool.of(owner));
+            Err(TableQuotaError::Full {
+                what,
+                name,
+                owner: owner.clone(),
+                taken,
+                own,
+                limit,
+                scarce,
+            })
+        };
         let what = if first.table.is_of_consumers() {
             "the locks of queues and the ordered pops"
         } else {
             "topics, groups and users"
         };
-        let (name, taken, own) = (names::shown(first.name), pool.taken, pool.of(owner));
-        Err(TableQuotaError::Full { what, name, owner: owner.clone(), taken, own, limit, scarce })
+        check(charges.pool(first.table), what, growth, limit, scarce)?;
+        check(&charges.of_queues, "the files of queues", of_queues, disk_limit, "disk space")
     }
 
     /// Counts an entry that has passed [`check`](Self::check), or that frees more than it takes.

@@ -171,6 +171,15 @@ fn the_delayed_messages_of_a_deleted_topic_load_only_one_queue() {
 }
 
 #[test]
+fn the_files_of_queues_count_against_the_disk() {
+    let test = TestBroker::new();
+    test.store.files_due(test.now);
+    let widest: MakeRequest = |_, user, nth| make_topic(&format!("{user}{nth}"), 4096);
+    assert!(fill(&test, &peer(1, "eve"), widest).contains("the files of queues"));
+    assert_eq!(ask(&test, &peer(2, "ann"), widest(&test, "ann", 0)).code, 0);
+}
+
+#[test]
 fn the_topics_of_a_tenant_always_fit_into_a_registration() {
     let (test, eve) = (TestBroker::new(), peer(1, "eve"));
     let long: MakeRequest = |_, user, nth| {
