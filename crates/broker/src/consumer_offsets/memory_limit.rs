@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use skua_protocol::frame::FRAME_LEN_MAX;
 use skua_protocol::memory::MemoryBudget;
-use skua_protocol::quota::{FairQuota, QuotaOwner, may_take};
+use skua_protocol::quota::{FairQuota, QuotaOwner, QuotaPermit, may_take};
 
 use super::{ConsumerOffsets, GroupOffsets};
 
@@ -72,14 +72,21 @@ impl OffsetTableQuota {
         }
     }
 
-    fn check(&self, len: u64, queues: usize, holder: &QuotaOwner) -> Result<(), OffsetTableFull> {
+    /// `holder` adds `len` bytes, and takes `inherited` bytes over from another client.
+    fn check(
+        &self,
+        len: u64,
+        inherited: u64,
+        queues: usize,
+        holder: &QuotaOwner,
+    ) -> Result<(), OffsetTableFull> {
         let taken = self.taken.load(Ordering::Relaxed);
         // Nobody has more than all together, so usually there is no need to look.
         if may_take(self.limit, taken + len, taken + len) {
             return Ok(());
         }
         let (_, own) = self.holders.taken_and_own(holder);
-        if may_take(self.limit, taken + len, own + len) {
+        if may_take(self.limit, taken + len, own + inherited + len) {
             Ok(())
         } else {
             Err(OffsetTableFull { limit: self.limit, taken, own, queues })
@@ -133,9 +140,15 @@ impl ConsumerOffsets {
         let pair = if missing.is_none() { pair_len(topic, group) } else { 0 };
         let missing = missing.unwrap_or_else(|| queues.clone().count());
         let holder = holder();
-        self.room.check(pair + missing as u64 * QUEUE_JSON_LEN, missing, &holder)?;
+        // A pair has one owner. The client that adds to it takes it over, so it cannot add at another's expense.
+        let of_other = |progress: &GroupOffsets| {
+            progress.charge.as_ref().filter(|it| *it.holder() != holder).map(QuotaPermit::amount)
+        };
+        let inherited = self.with(group, topic, of_other).flatten().unwrap_or(0);
+        self.room.check(pair + missing as u64 * QUEUE_JSON_LEN, inherited, missing, &holder)?;
         self.with_mut(group, topic, |progress| {
-            progress.charge.get_or_insert_with(|| self.room.holders.take(holder, 0));
+            let amount = progress.charge.take().map_or(0, |old| old.amount());
+            progress.charge = Some(self.room.holders.take(holder, amount));
             for queue in queues {
                 progress.marks_mut(queue);
             }
@@ -155,6 +168,16 @@ mod tests {
 
     fn holder(last: u8) -> QuotaOwner {
         QuotaOwner::at(Ipv4Addr::new(10, 0, 0, last).into())
+    }
+
+    #[test]
+    fn a_client_cannot_fill_the_table_at_the_expense_of_another() {
+        let table = ConsumerOffsets::new(1, MemoryBudget(0), Millis(0));
+        for group in (0..100).map(|number| format!("group-{number}")) {
+            table.make_room(&group, "wide", 0..1, || holder(1)).expect("little");
+            let _ = table.make_room(&group, "wide", 0..4096, || holder(2));
+        }
+        assert!((70..90).contains(&table.percent_taken()), "{}", table.percent_taken());
     }
 
     #[test]
