@@ -27,8 +27,9 @@ use serde_json::Value;
 use skua_cluster::client::{ClusterClient, route};
 use skua_cluster::failure::AdminError;
 use skua_cluster::findings::why::Diagnosis;
+use skua_protocol::Command;
 use skua_protocol::body::ClusterInfo;
-use skua_remoting::ClientOptions;
+use skua_remoting::{ClientOptions, RpcHook};
 
 use crate::mqadmin;
 use watch::LatestMeasurements;
@@ -89,15 +90,21 @@ impl Console {
             if config.get("aclEnable").is_none_or(|on| on != "true") {
                 return Ok(());
             }
-            // A broker that trusts the address of the console accepts every visitor.
-            let nobody =
-                self.watches.cluster(&ClientOptions { hook: None, ..self.options.clone() });
+            // A broker that trusts the address of the console, for all or for this name, needs no password.
+            let hook = self.options.hook.clone().map(|signs| {
+                RpcHook(Arc::new(move |request: &mut Command, to| {
+                    (signs.0)(request, to);
+                    request.fields.remove(skua_acl::SIGNATURE_FIELD);
+                }))
+            });
+            let nobody = self.watches.cluster(&ClientOptions { hook, ..self.options.clone() });
             match nobody.broker_config(&addr).await {
                 Err(failure) if failure.is_denied() => Ok(()),
                 Err(failure) => Err(failure),
                 Ok(_) => Err(AdminError::other(format!(
                     "the console serves nobody, because the broker {addr} accepts its requests without \
-                     an account: run it on a host that is not in globalWhiteRemoteAddresses"
+                     a password: run it on a host that is not in globalWhiteRemoteAddresses or \
+                     whiteRemoteAddress"
                 ))),
             }
         })
