@@ -10,7 +10,7 @@ pub mod process;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -19,19 +19,20 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Json, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
+use bytes::Bytes;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use serde_json::json;
 use skua_config::{MetricsExporterType, ServerRole, Settings};
-use skua_protocol::quota::{QuotaOwner, QuotaUsage, evict, room};
+use skua_protocol::quota::{QuotaOwner, QuotaUsage, evict, keeping, room};
 use skua_protocol::sync::lock;
 use skua_remoting::tls::{ServerTls, TLS_HANDSHAKE_BYTE};
 use skua_remoting::wrong_port::Protocol;
 use skua_remoting::{BindOptions, Listener, descriptors};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
@@ -41,7 +42,7 @@ pub use exposition::MetricFamily;
 /// Maximum number of connections at the same time. Beyond this, the oldest connections of the client with the
 /// most are closed, so that a probe always gets its answer.
 const CONNECTIONS_MAX: usize = 512;
-/// Maximum number of pages of metrics that are built at the same time. Others wait.
+/// Maximum number of pages of metrics that are built or sent at the same time.
 const CONCURRENT_SCRAPES_MAX: usize = 4;
 /// Longest wait for the head of a request.
 const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(10);
@@ -73,7 +74,9 @@ pub trait MetricsSource: Send + Sync + 'static {
 pub struct HealthRegistry {
     roles: Mutex<Vec<Arc<dyn MetricsSource>>>,
     started: std::sync::atomic::AtomicBool,
-    pages: Semaphore,
+    /// A page of metrics has a permit until it is sent.
+    pages: Arc<Semaphore>,
+    newest_page: Mutex<Weak<MetricsPage>>,
 }
 
 impl Default for HealthRegistry {
@@ -81,7 +84,8 @@ impl Default for HealthRegistry {
         Self {
             roles: Mutex::default(),
             started: std::sync::atomic::AtomicBool::new(false),
-            pages: Semaphore::new(CONCURRENT_SCRAPES_MAX),
+            pages: Arc::new(Semaphore::new(CONCURRENT_SCRAPES_MAX)),
+            newest_page: Mutex::default(),
         }
     }
 }
@@ -282,17 +286,48 @@ async fn ready(State(health): State<Arc<HealthRegistry>>) -> Response {
     (code, health.with_warnings(body)).into_response()
 }
 
+struct MetricsPage {
+    text: Bytes,
+    _permit: Option<OwnedSemaphorePermit>,
+}
+
 async fn metrics(State(health): State<Arc<HealthRegistry>>) -> Response {
+    let answer = |page: Arc<MetricsPage>| {
+        let body = keeping(page.text.clone(), page);
+        ([(header::CONTENT_TYPE, exposition::CONTENT_TYPE)], body).into_response()
+    };
+    // Clients that do not read must cost no further memory, and must not stop the monitoring.
+    let unsent = lock(&health.newest_page).upgrade();
+    if let Some(page) = unsent.filter(|_| health.pages.available_permits() == 0) {
+        return answer(page);
+    }
     // This semaphore is never closed.
-    let _place = health.pages.acquire().await;
-    let health = health.clone();
+    let _permit = health.pages.clone().acquire_owned().await.ok();
     let page = tokio::task::spawn_blocking(move || {
         let mut families = process::metrics();
         families.extend(health.roles().iter().flat_map(|role| role.metrics()));
-        exposition::page(families)
+        let page = Arc::new(MetricsPage { text: exposition::page(families).into(), _permit });
+        *lock(&health.newest_page) = Arc::downgrade(&page);
+        page
     });
     match page.await {
-        Ok(page) => ([(header::CONTENT_TYPE, exposition::CONTENT_TYPE)], page).into_response(),
+        Ok(page) => answer(page),
         Err(cause) => (StatusCode::INTERNAL_SERVER_ERROR, cause.to_string()).into_response(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn clients_that_do_not_read_their_metrics_share_a_few_pages() {
+        let (health, mut unsent) = (Arc::<HealthRegistry>::default(), Vec::new());
+        for _ in 0..20 {
+            let body = metrics(State(health.clone())).await.into_body();
+            unsent.push(axum::body::to_bytes(body, usize::MAX).await.expect("a page"));
+        }
+        let pages = std::collections::HashSet::<_>::from_iter(unsent.iter().map(|it| it.as_ptr()));
+        assert_eq!(pages.len(), CONCURRENT_SCRAPES_MAX);
     }
 }
