@@ -325,7 +325,7 @@ pub(crate) fn change_invisible_time(call: &RequestContext<'_>, request: Command)
     let keeps_receipt = is_checked && header.keep_receipt == Some(true);
     // A receipt may be invented, and then the new check point replaces no other.
     let group = &*header.consumer_group;
-    let room = || super::pop::check_room(broker, &**peer, group);
+    let room = || super::pop::check_room(broker, &peer.holder(), group);
     if !keeps_receipt && let Err(error) = check_kept("consumerGroup", group).and_then(|()| room()) {
         return refuse(error.answer());
     }

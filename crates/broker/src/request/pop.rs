@@ -135,10 +135,10 @@ fn refuse(error: &RequestError) -> ServiceOutcome {
 /// Refuses a request for a new check point if its sender has its share of them.
 pub(crate) fn check_room(
     broker: &Broker,
-    peer: &dyn Peer,
+    holder: &QuotaOwner,
     group: &str,
 ) -> Result<(), RequestError> {
-    if broker.pop.has_room(&peer.holder(), group) {
+    if broker.pop.has_room(holder, group) {
         return Ok(());
     }
     Err(RequestError::TooManyCheckPoints {
@@ -239,7 +239,7 @@ fn check(
         _ => (EXPRESSION_TAG, SUBSCRIBE_ALL),
     };
     broker.pulled_subscriptions.note((&header.consumer_group, &header.topic), wants, now);
-    check_room(broker, &**peer, &header.consumer_group)?;
+    check_room(broker, &peer.holder(), &header.consumer_group)?;
     // A queue that stays behind has given this pop no message.
     let read = QueueRead::new(peer.id(), ReadAnswer::NoMessage, now);
     broker.tables.offsets.note_pop_request(of_group, of_topic, queues, read);

@@ -142,6 +142,11 @@ pub(crate) fn attempt(
     if !broker.pop.is_recovered() {
         return attempt;
     }
+    // Other pops of this sender may have used up its share while this one has waited.
+    if let Err(full) = super::check_room(broker, &pop.holder, pop.group_name()) {
+        attempt.failed = Some(full);
+        return attempt;
+    }
     // A new group must be in the log before its check points. Otherwise a power cut could keep only
     // those, and their messages would not be delivered again.
     if broker.tables.has_config_changes() && !broker.role.is_slave() {

@@ -330,6 +330,27 @@ fn waiting_pops_are_woken_by_arrivals_one_each() {
 }
 
 #[test]
+fn a_waiting_pop_gets_no_check_point_beyond_the_share_of_its_sender() {
+    let mut test = with_topic("memoryLimitMiB=64");
+    let mut parked = waiting(&test, &test.peer);
+    assert!(poll(&mut parked).is_pending());
+    test.create_topic(TopicConfig::new("Other", 1, 6));
+    (0..128).for_each(|_| ok(&test.send("Other", 0, "", "x")));
+    let is_refused = (0..20_000).any(|nth| {
+        let (consumer_group, topic) = (format!("g{}", nth / 128).into(), "Other".into());
+        let answer = test.request(&PopMessage { consumer_group, topic, ..request(1) });
+        if nth % 128 == 0 {
+            test.dispatch();
+            test.run_after(20);
+        }
+        code(&answer) == ResponseCode::SystemBusy
+    });
+    assert!(is_refused);
+    test.send("T", 0, "", "a");
+    assert_eq!(code(&ready(parked)), ResponseCode::SystemBusy);
+}
+
+#[test]
 fn the_invisible_time_of_a_waiting_pop_begins_when_the_timer_delivers() {
     let mut test = with_topic("");
     test.send("T", 0, "TIMER_DELAY_SEC\u{1}9\u{2}", "a");
