@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex};
 use serde::{Deserialize, Serialize};
 use skua_protocol::body::{DataVersion, MappingItemsError, check_items};
 use skua_protocol::sync::lock;
-use skua_protocol::{Millis, TooManyQueues, json};
+use skua_protocol::{Millis, QueueCount, TooManyQueues, json};
 
 use crate::copy_on_write_map::CopyOnWriteMap;
 use crate::files::{ConfigFile, LoadError, SaveError};
@@ -48,6 +48,8 @@ pub(crate) enum MappingError {
     Items(#[from] MappingItemsError),
     #[error("a name in the mapping has {0} bytes, accepted are {NAME_LEN_MAX}")]
     Name(usize),
+    #[error("the mapping has the queue {0}, accepted are 0 to {max}", max = QueueCount::MAX - 1)]
+    QueueId(i32),
     #[error("Can't accept data with small epoch {new} < {old}")]
     OldEpoch { new: i64, old: i64 },
     #[error("Can't accept data with unmatched scope {new} != {old}")]
@@ -156,6 +158,9 @@ impl StaticTopics {
             return Err(MappingError::Topic { found, asked });
         }
         new.total_queues.check("totalQueues")?;
+        if let Some(id) = new.hosted_queues.keys().find(|id| !(0..QueueCount::MAX).contains(id)) {
+            return Err(MappingError::QueueId(*id));
+        }
         new.hosted_queues.values().try_for_each(|items| check_items(items))?;
         let items = new.hosted_queues.values().flatten();
         let names = items.map(|item| item.bname.len()).chain(new.scope.as_ref().map(String::len));

@@ -143,7 +143,15 @@ impl AuditTarget {
                     "",
                     broker.tables.topics.get(name).as_ref().map(|topic| &topic.config),
                 );
-                add(&mut values, "mapping", broker.tables.static_topics.get(name).as_deref());
+                if let Some(mapping) = broker.tables.static_topics.get(name) {
+                    // As one tree of values, the queues would need thirty times their text.
+                    let mut rest = (*mapping).clone();
+                    for (queue, items) in std::mem::take(&mut rest.hosted_queues) {
+                        let items = skua_protocol::json::to_string(&items);
+                        values.insert(format!("mapping.hostedQueues.{queue}"), items);
+                    }
+                    add(&mut values, "mapping", rest);
+                }
                 values.remove("topicName");
             }
             Self::Group(name) => {

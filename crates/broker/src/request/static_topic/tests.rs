@@ -126,6 +126,8 @@ fn a_tenant_neither_maps_a_queue_to_another_broker_nor_adds_groups_there_for_fre
     assert!(refusal.remark.is_some_and(|it| it.contains("only a super user")));
     assert_eq!(set(&guarded, 1, &[(0, vec![item(0, "broker-a", 0, 0)])]).code, 0);
 
+    assert_ne!(set(&guarded, 2, &[(4096, vec![item(0, "broker-a", 0, 0)])]).code, 0);
+
     let (_old, new) = remapped();
     let (consumer_group, topic) = ("unknown".into(), "S".into());
     new.request(&UpdateConsumerOffset { consumer_group, topic, queue_id: 0, commit_offset: 1 });
