@@ -110,6 +110,10 @@ fn pairs_name_servers_and_stores_work_with_both_kinds() {
         wait_until("the broker at Skua's name server", LIMIT, || {
             wire::cluster_list(&own.addr)?.contains(&broker.addr).then_some(())
         });
+        // RocketMQ 4 fails this request until it has taken the first sample of its statistics.
+        wait_until("the runtime information", LIMIT, || {
+            wire::call(&broker.addr, 28, json!({}), b"").filter(|it| it.0["code"] == 0)
+        });
     }
 
     let run = |line: &str, status, expected: &[&str]| tool(&scene, &both, line, status, expected);
