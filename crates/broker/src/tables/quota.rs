@@ -34,6 +34,8 @@ const ENTRY_LEN_MAX: u64 = 8 << 20;
 /// A pool gets at most this part of the disk, because the log must have room for snapshots.
 const DISK_SHARE: u64 = 8;
 const POOL_BYTES_MIN: u64 = 4 << 20;
+/// The files of 2,000 queues. Most queues of the system's own topics never get one.
+const QUEUE_FILES_BYTES_MIN: u64 = 16 << 20;
 /// The bytes that requests may write while the disk takes no messages. Consumers still need locks then.
 const FULL_DISK_ALLOWANCE: u64 = 4 << 20;
 /// The memory of a queue that is in use.
@@ -406,7 +408,7 @@ impl TableQuota {
         let budget = self.budget;
         let of_memory =
             if table.is_of_consumers() { budget.queue_locks() } else { budget.definitions() };
-        (of_memory as u64, "memory").min((disk_limit(store), "disk space"))
+        (of_memory as u64, "memory").min((disk_share(store).max(POOL_BYTES_MIN), "disk space"))
     }
 
     /// How much of its limit the fullest pool takes. From 87 on, one user may get no more.
@@ -417,13 +419,17 @@ impl TableQuota {
         };
         let of_registration =
             lock(&self.charges).registration.taken * 100 / self.registration_len_max();
-        let of_queues = lock(&self.charges).of_queues.taken * 100 / disk_limit(store);
+        let of_queues = lock(&self.charges).of_queues.taken * 100 / queue_files_limit(store);
         percent(Table::Topics).max(percent(Table::Locks)).max(of_registration).max(of_queues)
     }
 }
 
-fn disk_limit(store: &Store) -> u64 {
-    store.disk_use().total_bytes.map_or(u64::MAX, |bytes| (bytes / DISK_SHARE).max(POOL_BYTES_MIN))
+fn disk_share(store: &Store) -> u64 {
+    store.disk_use().total_bytes.map_or(u64::MAX, |bytes| bytes / DISK_SHARE)
+}
+
+fn queue_files_limit(store: &Store) -> u64 {
+    disk_share(store).max(QUEUE_FILES_BYTES_MIN)
 }
 
 /// The sender of a request that may add entries.
@@ -473,7 +479,7 @@ impl<'a> TableWriter<'a> {
         };
         let len_max = ENTRY_LEN_MAX.min(store.commit_log_file_size() / 2);
         let (limit, scarce) = tables.quota.limit(first.table, store);
-        let (is_super, disk_limit) = (self.is_super(), disk_limit(store));
+        let (is_super, disk_limit) = (self.is_super(), queue_files_limit(store));
         let charges = &mut *lock(&tables.quota.charges);
         let (mut growth, mut registered, mut of_queues) = (0, 0, 0);
         for entry in entries {
