@@ -28,15 +28,15 @@ struct HeldAnswers {
 }
 
 /// An answer on its way to its caller.
-pub struct Unclaimed<T>(Place<T>);
+pub struct Unclaimed<T>(AnswerSlot<T>);
 
-enum Place<T> {
-    Here(T),
-    Counted(Ticket),
+enum AnswerSlot<T> {
+    Inline(T),
+    Counted(AnswerGuard),
 }
 
 /// Frees an answer whose caller is gone.
-struct Ticket(Arc<UnclaimedAnswers>, u64);
+struct AnswerGuard(Arc<UnclaimedAnswers>, u64);
 
 impl UnclaimedAnswers {
     pub fn new(bytes_max: usize) -> Arc<Self> {
@@ -57,29 +57,29 @@ impl UnclaimedAnswers {
         let number = held.next;
         (held.next, held.bytes) = (number + 1, held.bytes + len);
         held.by_age.insert(number, (len, Box::new(answer)));
-        Unclaimed(Place::Counted(Ticket(self.clone(), number)))
+        Unclaimed(AnswerSlot::Counted(AnswerGuard(self.clone(), number)))
     }
 }
 
 impl<T: 'static> Unclaimed<T> {
     /// For an answer that has another limit.
     pub fn uncounted(answer: T) -> Self {
-        Self(Place::Here(answer))
+        Self(AnswerSlot::Inline(answer))
     }
 
     /// Fails with [`PeerError::Dropped`] if newer answers have needed the memory.
     pub fn claim(self) -> Result<T, PeerError> {
         match self.0 {
-            Place::Here(answer) => Ok(answer),
-            Place::Counted(ticket) => {
-                let answer = ticket.take().and_then(|answer| answer.downcast().ok());
+            AnswerSlot::Inline(answer) => Ok(answer),
+            AnswerSlot::Counted(guard) => {
+                let answer = guard.take().and_then(|answer| answer.downcast().ok());
                 answer.map(|answer| *answer).ok_or(PeerError::Dropped)
             }
         }
     }
 }
 
-impl Ticket {
+impl AnswerGuard {
     fn take(&self) -> Option<Box<dyn Any + Send>> {
         let mut held = lock(&self.0.held);
         let (len, answer) = held.by_age.remove(&self.1)?;
@@ -88,7 +88,7 @@ impl Ticket {
     }
 }
 
-impl Drop for Ticket {
+impl Drop for AnswerGuard {
     fn drop(&mut self) {
         self.take();
     }
