@@ -234,6 +234,11 @@ impl StaticTopics {
         entries.map(|(topic, mapping)| (topic.to_string(), Mapping::clone(&mapping))).collect()
     }
 
+    /// Like [`all`](Self::all), without copies.
+    pub(crate) fn shared(&self) -> Vec<(Arc<str>, Arc<Mapping>)> {
+        self.mappings.entries()
+    }
+
     /// See [`ConfigFile::export`].
     pub(crate) fn export(&self) -> Result<(), SaveError> {
         self.file.export(|| self.encode())

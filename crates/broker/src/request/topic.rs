@@ -1,5 +1,6 @@
 //! Topics (17, 18, 21, 215, 300, 305, 343 and 351).
 
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
@@ -213,16 +214,29 @@ pub(crate) fn get_all(call: &RequestContext<'_>, request: Command) -> HandlerRes
         max: header.max_topic_num,
     };
     let range = page(&asked, total, version, settings);
-    let mut table = broker.tables.topics.page(version, range.unwrap_or(0..usize::MAX));
-    table.mapping_data_version = broker.tables.static_topics.version();
-    if !broker.tables.static_topics.is_empty() {
-        let mappings = broker.tables.static_topics.all().into_iter();
-        let shown = |mapping: &Mapping| json::from_slice(&json::to_vec(mapping)).ok();
-        table.topic_queue_mapping_detail_map =
-            mappings.filter_map(|(topic, mapping)| Some((topic, shown(&mapping)?))).collect();
-    }
+    let topics = broker.tables.topics.page(version, range.unwrap_or(0..usize::MAX));
+    let mappings = broker.tables.static_topics.shared();
+    let table = TopicTableBody {
+        data_version: version,
+        mapping_data_version: broker.tables.static_topics.version(),
+        topic_config_table: topics.topic_config_table,
+        topic_queue_mapping_detail_map: mappings.iter().map(|(of, it)| (&**of, &**it)).collect(),
+        topic_queue_mapping_info_map: BTreeMap::new(),
+    };
     let header = GetAllTopicConfigResponse { total_topic_num: i32::try_from(total).ok() };
     Ok(Command::success().with_header(&header).with_body(json::to_vec(&table)))
+}
+
+/// A [`TopicConfigSerializeWrapper`](skua_protocol::body::TopicConfigSerializeWrapper) that borrows the
+/// mappings, because a tree of their values would need thirty times their text.
+#[derive(serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+struct TopicTableBody<'a> {
+    data_version: DataVersion,
+    mapping_data_version: DataVersion,
+    topic_config_table: BTreeMap<String, TopicConfig>,
+    topic_queue_mapping_detail_map: BTreeMap<&'a str, &'a Mapping>,
+    topic_queue_mapping_info_map: BTreeMap<String, ()>,
 }
 
 /// The part of a table that a client asks for.
