@@ -17,6 +17,9 @@ use skua_remoting::tls::ServerTls;
 use skua_store::ConfigFiles;
 use skua_store::disk::RealDisk;
 
+/// No name server accepts a longer change of its settings.
+const SETTINGS_LEN_MAX: usize = 512 << 10;
+
 pub(crate) struct NamesrvAudit {
     folder: PathBuf,
     log: AuditLog,
@@ -55,7 +58,8 @@ impl NamesrvAudit {
             _ => field("brokerName").to_owned(),
         };
         let new = if code == RequestCode::UpdateNamesrvConfig {
-            let keys = Properties::parse(&request.body[..request.body.len().min(8192)], "");
+            let keys =
+                Properties::parse(&request.body[..request.body.len().min(SETTINGS_LEN_MAX)], "");
             let shown = |key: &str, value: &str| {
                 format!("{key}={}", if is_secret(key) { REDACTED_TEXT } else { value })
             };
