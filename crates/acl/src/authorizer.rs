@@ -519,6 +519,14 @@ impl Authorizer {
         Ok(self.known(&sender, request, BindingAudience::Another, now)?.signer)
     }
 
+    /// False if only an address in a white list of ACL 1.0 gives the request an administrator's rights.
+    pub fn is_proved_without_address(&self, request: &Command) -> bool {
+        let mut passwords = self.rules.brokers.iter().flat_map(|account| account.accepted(None));
+        !self.rules.plain
+            || self.plain.load().is_admin(request)
+            || passwords.any(|password| password.key.verify_either(request).is_some())
+    }
+
     /// Whether the lists of ACL 1.0 allow everything from this address, without a signature.
     pub fn is_white(&self, from: IpAddr) -> bool {
         self.rules.plain && self.plain.load().is_white(from)
@@ -746,6 +754,16 @@ impl Authorizer {
             return Err(BindingError::WrongAudience(binding.to).into());
         }
         Ok(Principal { signer, is_bound: true, password: Some(key.id) })
+    }
+
+    /// Returns true for a super user, and for an administrator in the lists of ACL 1.0.
+    pub fn is_administrator(&self, name: &str) -> bool {
+        let is_admin = if self.rules.plain {
+            self.plain.load().accounts.get(name).is_some_and(|account| account.admin)
+        } else {
+            self.acl_table.load().user(name).is_some_and(|user| user.kind == UserType::Super)
+        };
+        is_admin && !self.is_of_brokers_alone(name)
     }
 
     /// Returns true for the brokers' account, unless it is also the administrator's.

@@ -279,8 +279,11 @@ fn vouch(authorizer: &Authorizer, request: &Command, peer: &dyn Peer, now: Milli
         keys.any(|key| key == it.public_key()) && (it.is_secret || peer.certified_user() == account)
     };
     let secret = vouchers.iter().filter(|it| it.is_secret);
-    let for_new_server =
-        || secret.clone().next().filter(|_| matches!(signer, "brokers" | "administrator"));
+    // The sender of the question names the address, so a white list proves nothing here.
+    let is_proved = || {
+        matches!(signer, "brokers" | "administrator") && authorizer.is_proved_without_address(&came)
+    };
+    let for_new_server = || secret.clone().next().filter(|_| is_proved());
     let Some(voucher) = vouchers.iter().find(is_known).or_else(for_new_server) else {
         authorizer.trials.failed(peer.id(), peer.remote_addr().ip(), now);
         // The answer tells whether the password of an administrator was right.
