@@ -46,6 +46,9 @@ impl Drop for AuditTargetGuard<'_> {
 }
 
 impl AuditLog {
+    /// The target of the lines that repeat the entries in the server's log.
+    pub const TRACING_TARGET: &str = module_path!();
+
     pub fn new(files: ConfigFiles) -> Self {
         let (unsaved, saving, targets, freed) = Default::default();
         Self { files, unsaved, saving, targets, freed }

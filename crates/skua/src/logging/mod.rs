@@ -6,6 +6,7 @@
 
 mod fields;
 mod file;
+mod rate_limit;
 
 use std::io::{self, IsTerminal, Write};
 use std::path::PathBuf;
@@ -20,6 +21,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer, Registry, reload};
 
 use file::RotatedFile;
+use rate_limit::LogRateLimit;
 
 const MIB: u64 = 1024 * 1024;
 const DEFAULT_LOG_LEVELS: &str = "info";
@@ -90,7 +92,8 @@ pub(crate) fn start(args: &LogArgs) -> anyhow::Result<()> {
         LogFormat::Json => lines.json().flatten_event(true).with_target(true).boxed(),
     };
     // A tool may call this for each of its stores. The first log stays.
-    if tracing_subscriber::registry().with(filter).with(lines).try_init().is_ok() {
+    let layers = tracing_subscriber::registry().with(filter).with(LogRateLimit::default());
+    if layers.with(lines).try_init().is_ok() {
         let _ =
             LOGGER_HANDLES.set(LoggerHandles { filter: handle, levels: Mutex::new(levels), file });
     }
