@@ -9,6 +9,7 @@ mod logged;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
@@ -93,6 +94,8 @@ pub(crate) struct UserTable {
     brokers: Option<String>,
     /// Locked after `changing`, and never during a write.
     logged: Mutex<logged::UserChangeState>,
+    /// The version for which a registration was last requested.
+    registered_version: AtomicI64,
 }
 
 impl UserTable {
@@ -110,6 +113,7 @@ impl UserTable {
             brokers: inner_credentials(config)?.map(|it| it.access_key().to_owned()),
             logged: Mutex::default(),
             migrated: Mutex::default(),
+            registered_version: AtomicI64::new(0),
         };
         lock(&users.logged).cipher = cipher;
         warn_of_passwords(&users.acl_table.load(), &users.configured);
@@ -216,6 +220,12 @@ impl UserTable {
         let before = self.count();
         self.change(|stored| lists.migrate(stored))?;
         Ok(self.count() - before)
+    }
+
+    /// Returns true once after each change of the [version](Self::version).
+    pub(crate) fn take_new_version(&self) -> bool {
+        let version = self.version();
+        self.registered_version.swap(version, Ordering::Relaxed) != version
     }
 
     pub(crate) fn count(&self) -> usize {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -11,10 +11,11 @@ use arc_swap::ArcSwap;
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use skua_broker::{RecentDeletions, Registration};
+use skua_protocol::body::DataVersion;
 use skua_protocol::json;
 use skua_protocol::request::{
     GetKvConfig, QueryDataVersion, QueryDataVersionResponse, REGISTRATION_MEMORY_FIELD,
-    RegisterBrokerResponse,
+    RegisterBrokerResponse, USERS_VERSION_FIELD, UnregisterBroker,
 };
 use skua_protocol::service::BoxFuture;
 use skua_protocol::sync::lock;
@@ -82,6 +83,8 @@ struct NameServer {
     registered: AtomicBool,
     /// Its memory for the topics of this broker, as it has told last. RocketMQ tells none.
     memory: AtomicU64,
+    /// The version of the users that it has got last.
+    users_version: AtomicI64,
 }
 
 impl NameServer {
@@ -90,6 +93,8 @@ impl NameServer {
         request
             .fields
             .set(REGISTRATION_MEMORY_FIELD, parts.broker.registration_memory().to_string());
+        let users_version = parts.broker.users_version();
+        request.fields.set(USERS_VERSION_FIELD, users_version.to_string());
         let answer = parts.client.call(&self.addr, request, RPC_TIMEOUT_MS).await?;
         anyhow::ensure!(
             answer.code == ResponseCode::Success as i32,
@@ -99,7 +104,23 @@ impl NameServer {
         );
         let memory = answer.fields.get(REGISTRATION_MEMORY_FIELD).and_then(|it| it.parse().ok());
         self.memory.store(memory.unwrap_or(u64::MAX), Ordering::Relaxed);
+        self.users_version.store(users_version, Ordering::Relaxed);
         Ok(answer)
+    }
+
+    /// Sends a new version of the users with the smallest request that has it.
+    async fn tell_users_version(&self, parts: &NodeParts) {
+        if self.users_version.load(Ordering::Relaxed) == parts.broker.users_version() {
+            return;
+        }
+        let UnregisterBroker { broker_name, broker_addr, cluster_name, broker_id } =
+            parts.broker.unregistration();
+        let query = QueryDataVersion { broker_name, broker_addr, cluster_name, broker_id };
+        let request = Command::request(&query).with_body(json::to_vec(&DataVersion::default()));
+        if self.call(request, parts).await.is_err() {
+            self.wants_all.store(true, Ordering::Release);
+            parts.registrations.changed.notify_one();
+        }
     }
 }
 
@@ -189,6 +210,7 @@ impl NameServerLinks {
                 wants_all: AtomicBool::new(true),
                 registered: AtomicBool::new(false),
                 memory: AtomicU64::new(u64::MAX),
+                users_version: AtomicI64::new(0),
             });
             let (jobs, queue) = mpsc::channel(QUEUED_REGISTRATIONS_MAX);
             let (reached, notices) = (self.reached.clone(), self.notices.clone());
@@ -426,6 +448,9 @@ async fn tell(
             }
         };
         let Some(job) = job else { return };
+        if job.registration.is_none() && was_well == Some(true) {
+            server.tell_users_version(&parts).await;
+        }
         if job.registration.is_none() && job.deletions.is_none() {
             // This job only waits for the earlier ones, which may contain its change.
             continue;

@@ -70,6 +70,8 @@ pub struct AccessReport {
     pub tls: String,
     /// How a broker's log has the users.
     pub users_in_log: Option<UsersInLog>,
+    /// See [`USERS_VERSION_FIELD`](crate::request::USERS_VERSION_FIELD).
+    pub users_version: i64,
     pub uses: Vec<ToleratedUse>,
 }
 

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use skua_cluster::failure::AdminError;
 use skua_cluster::table::{joined, one_line, span, table};
 use skua_cluster::{access, client};
-use skua_protocol::tolerated::{Tolerance, ToleratedUse, UsersInLog};
+use skua_protocol::tolerated::{AccessReport, Tolerance, ToleratedUse, UsersInLog};
 
 use super::{CliContext, duration};
 
@@ -58,6 +58,17 @@ pub(super) async fn run(tool: &CliContext, args: &SecurityArgs) -> Result<(), Ad
         Some((name, addr, report))
     });
     let all = Vec::from_iter(client::all(asked).await.into_iter().flatten());
+    for (name, addr, of) in &all {
+        let is_newer =
+            |it: &&(_, _, AccessReport)| it.0 == *name && it.2.users_version > of.users_version;
+        if let Some((_, newer, _)) = all.iter().find(is_newer) {
+            let cause = format!(
+                "the broker {name} at {addr} has older users than the one at {newer}, so it may accept \
+                 old passwords: let it copy the log again, or stop it. `skua doctor` shows why it is behind"
+            );
+            tool.or_gap::<()>(Err(AdminError::other(cause)));
+        }
+    }
 
     let rows = all.iter().map(|(name, addr, of)| {
         [

@@ -512,6 +512,7 @@ impl MetadataLog<'_> {
             self.queues.tell_store_topic_kinds();
             drop(self.scheduler.register_topics());
         }
+        self.scheduler.register_users();
         if log.source == MetadataSource::Log {
             self.tables.progress.publish(self.delay, self.store, self.clock.now());
         }
@@ -752,6 +753,7 @@ impl MetadataLog<'_> {
             self.begin_whole_snapshot(&mut log);
         }
         drop(log);
+        self.scheduler.register_users();
         self.scheduler.wake_to_log_tables(self.clock.now());
     }
 

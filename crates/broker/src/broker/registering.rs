@@ -44,6 +44,11 @@ impl Broker {
         self.registration_of(version, None)
     }
 
+    /// See [`USERS_VERSION_FIELD`](skua_protocol::request::USERS_VERSION_FIELD).
+    pub fn users_version(&self) -> i64 {
+        self.tables.users.version()
+    }
+
     /// Whether name servers need all topics even if they have the present version.
     pub fn has_dead_routes(&self) -> bool {
         self.tables.topics.has_dead_routes()

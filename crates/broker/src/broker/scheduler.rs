@@ -101,6 +101,13 @@ impl MetadataScheduler<'_> {
         self.runtime.register()
     }
 
+    /// Tells the name servers soon if the users have a new version.
+    pub(crate) fn register_users(&self) {
+        if self.tables.users.take_new_version() {
+            drop(self.runtime.register());
+        }
+    }
+
     /// Registers all topics again, because something about the whole broker has changed.
     pub(crate) fn register_all(&self) -> BoxFuture<()> {
         self.tables.topics.mark_all_unregistered();

@@ -38,6 +38,7 @@ fn change(
         now,
         change,
     )?;
+    broker.scheduler().register_users();
     Ok(Command::success())
 }
 
@@ -179,7 +180,9 @@ pub(crate) fn list_acls(call: &RequestContext<'_>, request: Command) -> HandlerR
 pub(crate) fn report(call: &RequestContext<'_>, _: Command) -> HandlerResult {
     let RequestContext { broker, now, .. } = *call;
     let (cluster_keys, users_in_log) = (broker.tables.users.cluster_keys(), broker.users_in_log());
-    let mut report = AccessReport { cluster_keys, users_in_log, ..AccessReport::default() };
+    let users_version = broker.users_version();
+    let mut report =
+        AccessReport { cluster_keys, users_in_log, users_version, ..AccessReport::default() };
     broker.authorizer.add_to(&mut report, now);
     broker.runtime.report_tls(&mut report);
     Ok(Command::success().with_body(json::to_vec(&report)))

@@ -74,6 +74,12 @@ impl UserTable {
         !state.keys().is_empty() && !state.is_apart && state.unreadable.is_empty()
     }
 
+    /// Grows with each change at the master. It is 0 without a key, because each replica then has its own users.
+    pub(crate) fn version(&self) -> i64 {
+        let has_keys = !lock(&self.logged).keys().is_empty();
+        if has_keys { self.acl_table.load().version } else { 0 }
+    }
+
     /// The numbers of the keys of the cluster that this broker has.
     pub(crate) fn cluster_keys(&self) -> Vec<u32> {
         lock(&self.logged).cipher.cluster_keys()

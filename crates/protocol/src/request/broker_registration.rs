@@ -8,6 +8,9 @@ use super::headers;
 /// Skua only; RocketMQ ignores it. In [`RegisterBroker`] and [`QueryDataVersion`], it has the bytes of memory
 /// that the broker's topics need at most. Their answers then have it with the bytes that they may grow to.
 pub const REGISTRATION_MEMORY_FIELD: &str = "registrationMemory";
+/// Skua only; RocketMQ ignores it. In [`RegisterBroker`] and [`QueryDataVersion`], it has the version of the
+/// broker's users. A replica with a lower number than another of its name has missed a change.
+pub const USERS_VERSION_FIELD: &str = "usersVersion";
 
 headers! {
     /// Skua only. The answer's body is [`crate::body::KnownBrokers`].

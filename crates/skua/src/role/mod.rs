@@ -12,6 +12,7 @@ pub(crate) mod namesrv;
 mod namesrv_audit;
 mod namesrv_checks;
 mod namesrv_guard;
+mod namesrv_user_versions;
 pub(crate) mod proxy;
 mod user_peer;
 

@@ -8,6 +8,8 @@
 //! A broker signs its answer with the key pair of the brokers' account ([`skua_acl::AttestationSigner`]). The name
 //! server accepts only the keys of its own account, or else those that it has seen first and their successors.
 //!
+//! Only brokers with the newest users are asked ([`UserVersions`]).
+//!
 //! Everybody can send changes. So whoever brings wrong signatures waits for the next check, as at a broker
 //! ([`AuthThrottle`]), and [`AuthCheckLimiter`] shares the questions to brokers.
 
@@ -44,6 +46,7 @@ use tokio::net::lookup_host;
 use super::authorizing::answer_of;
 use super::namesrv_audit::NamesrvAudit;
 use super::namesrv_checks::{AuthCheckLimiter, SenderKey};
+use super::namesrv_user_versions::UserVersions;
 use crate::clock;
 use crate::memory::MemoryLimits;
 use crate::security::nonce;
@@ -123,6 +126,7 @@ pub(crate) fn guarded(
         client,
         audit,
         brokers: Mutex::default(),
+        user_versions: Mutex::default(),
         checks: AuthCheckLimiter::new(MemoryLimits::get().budget),
         trials: AuthThrottle::default(),
         denials: DenialCounts::default(),
@@ -154,6 +158,7 @@ struct NamesrvAuthorizer {
     accounts: Option<Box<Authorizer>>,
     client: Client,
     brokers: Mutex<TrustedBrokers>,
+    user_versions: Mutex<UserVersions>,
     checks: AuthCheckLimiter,
     trials: AuthThrottle,
     denials: DenialCounts,
@@ -320,6 +325,7 @@ impl Service for NamesrvAuthorizer {
     fn closed(&self, peer: ConnectionId, now: Millis) {
         lock(&self.waiting).closed(peer);
         lock(&self.proxies).remove(&peer);
+        lock(&self.user_versions).closed(peer);
         self.trials.closed(peer);
         self.service.closed(peer, now);
     }
@@ -437,6 +443,9 @@ impl NamesrvAuthorizer {
         is_checked: bool,
         now: Millis,
     ) -> ServiceOutcome {
+        if is_checked && code.is_from_brokers() {
+            lock(&self.user_versions).record(peer.id(), &request);
+        }
         let Some(audit) = self.audit.clone() else {
             return self.service.clone().serve(peer, request, now);
         };
@@ -597,7 +606,7 @@ impl NamesrvAuthorizer {
                     return self.refuse(change.code, &request, &*peer, &refused, clock::now());
                 }
                 Ok(_) if !is_there => return Command::success(),
-                Ok(true) => self.service.clone().serve(&peer, request, clock::now()),
+                Ok(true) => self.serve_allowed(&peer, change.code, request, true, clock::now()),
                 // Another broker may check signatures by now.
                 Ok(false) => self.change(&peer, change.code, request, clock::now()),
             };
@@ -724,7 +733,10 @@ impl NamesrvAuthorizer {
         change: &MutatingRequest,
         mut refused: NamesrvAuthError,
     ) -> Result<bool, NamesrvAuthError> {
-        let vouchers = lock(&self.brokers).vouchers.clone();
+        let is_believed =
+            |addr: &str| lock(&self.user_versions).is_believed(addr, &change.sender.1);
+        let mut vouchers = lock(&self.brokers).vouchers.clone();
+        vouchers.retain(|addr| is_believed(addr));
         let mut answered = false;
         for addr in vouchers {
             match self.ask(&addr, change).await {
@@ -749,7 +761,10 @@ impl NamesrvAuthorizer {
         let Some((addr, identity)) = &change.registers else {
             return Err("no broker can be reached to check the signature".to_owned().into());
         };
-        if change.is_bound && matches!(self.ask(addr, change).await, SignatureVerdict::Allowed) {
+        if change.is_bound
+            && is_believed(addr)
+            && matches!(self.ask(addr, change).await, SignatureVerdict::Allowed)
+        {
             self.trust(change);
             return Ok(true);
         }

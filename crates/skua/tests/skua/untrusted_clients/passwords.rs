@@ -1,4 +1,4 @@
-//! An open connection gets no messages after its password is dropped.
+//! A password opens nothing after it is dropped.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
@@ -108,4 +108,58 @@ fn a_dropped_password_gets_no_message_by_a_waiting_request_or_a_check_of_a_trans
         "new",
     );
     assert_eq!(own.read().code, 0, "a user changes the password that signs the change");
+}
+
+#[test]
+fn a_name_server_does_not_believe_a_replica_that_has_missed_a_change_of_users() {
+    let (dir, scene) = (tempfile::tempdir().expect("there is space"), crate::common::scene());
+    let [namesrv, master, master_ha, slave, slave_ha, nowhere] = ports();
+    let (home, key) = (dir.path().display(), scene.cluster_key_file());
+    let local = "bindAddress=127.0.0.1\nhttpPort=-1\ngrpcServerPort=-1";
+    let conf = format!("{local}\nlistenPort={namesrv}\nkvConfigPath={home}/n/kv.json");
+    let _namesrv = start("namesrv", &dir.path().join("n"), &conf);
+    let broker = |folder: &str, port: u16, ha: u16, role: &str| {
+        let conf = format!(
+            "{ACCESS}{local}\nclusterKeyFile={}\n{role}\nlistenPort={port}\nhaListenPort={ha}\n\
+             brokerName=b\nbrokerIP1=127.0.0.1\nbrokerIP2=127.0.0.1\nnamesrvAddr=127.0.0.1:{namesrv}\n\
+             mappedFileSizeCommitLog=16777216\nstorePathRootDir={home}/store{port}",
+            key.display()
+        );
+        start("broker", &dir.path().join(folder), &conf)
+    };
+    let is_served = |port, request: &Command| call(port, request).is_some_and(|it| it.code == 0);
+    let of_ann = |code, body| signed(request(code, &[("username", "ann")], body), "admin");
+    let security = || {
+        let mut command = crate::common::skua();
+        command.args(["security", "-n", &format!("127.0.0.1:{namesrv}")]);
+        command.envs([("SKUA_ACCESS_KEY", "admin"), ("SKUA_SECRET_KEY", "admin-pw")]);
+        let output = command.output().expect("the binary runs");
+        let [out, errors] = [output.stdout, output.stderr].map(String::from_utf8);
+        (output.status.success(), out.expect("text") + &errors.expect("text"))
+    };
+    let _master = broker("m", master, master_ha, "");
+    let create = of_ann(RequestCode::AuthCreateUser, r#"{"password":"ann-pw","userType":"Super"}"#);
+    wait("the master", || is_served(master, &create));
+    let as_slave = "brokerId=1\nbrokerRole=SLAVE";
+    let copying = broker("s", slave, slave_ha, as_slave);
+    let by_ann = signed(request(RequestCode::AuthListUser, &[], ""), "ann");
+    wait("the copy of the user", || is_served(slave, &by_ann));
+    wait(
+        "equal users",
+        || matches!(security(), (true, text) if text.contains(&format!(":{slave}"))),
+    );
+
+    drop(copying);
+    let cut_off = format!("{as_slave}\nhaMasterAddress=127.0.0.1:{nowhere}");
+    let _behind = broker("s2", slave, slave_ha, &cut_off);
+    wait("the slave", || is_served(slave, &by_ann));
+    let wipe = request(RequestCode::WipeWritePermOfBroker, &[("brokerName", "none")], "");
+    wait("the slave's registration", || security().1.contains(&format!("127.0.0.1:{slave} ")));
+    assert!(is_served(namesrv, &signed(wipe.clone(), "ann")));
+    assert!(is_served(master, &of_ann(RequestCode::AuthUpdateUser, r#"{"password":"new"}"#)));
+    wait("the refusal", || !is_served(namesrv, &signed(wipe.clone(), "ann")));
+    assert!(is_served(slave, &by_ann), "the slave has not missed the change");
+    assert!(is_served(namesrv, &signed(wipe, "admin")));
+    let (is_well, text) = security();
+    assert!(!is_well && text.contains(&format!("127.0.0.1:{slave} has older users")), "{text}");
 }
