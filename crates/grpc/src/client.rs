@@ -261,7 +261,8 @@ impl Client {
             + TOPIC_OVERHEAD_BYTES * message::topics_of(settings).len()) as u64;
         let (holder, limit) = (self.holder_of(state), self.memory.half);
         let before = state.settings_share.as_ref().map_or(0, QuotaPermit::amount);
-        if !self.memory.settings.has_room(limit, &holder, len.saturating_sub(before)) {
+        if !self.memory.settings.may_grow(limit, &holder, len.saturating_sub(before)) {
+            let limit = self.memory.settings.table_limit(limit);
             let text = format!(
                 "the clients of {holder} use their share of the {limit} bytes for settings; use \
                  fewer clients or topics, or more servers"
@@ -401,7 +402,7 @@ impl Client {
             return false;
         }
         let (holder, limit) = (self.holder_of(&state), self.memory.half);
-        if !self.memory.in_flight.has_room(
+        if !self.memory.in_flight.may_grow(
             limit,
             &holder,
             IN_FLIGHT_ENTRY_BYTES * messages.len() as u64,

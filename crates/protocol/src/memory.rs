@@ -1,7 +1,12 @@
 //! The memory of a process, and all limits that follow from it.
 //!
-//! Buffers and caches get at most two thirds of the memory. The rest is for tables, threads and the page
-//! cache. Each limit has a maximum, because more would not make a server faster.
+//! Buffers and caches get at most two thirds of the memory. Each limit has a maximum, because more would
+//! not make a server faster.
+//!
+//! The limits of all tables add up to more than the memory, because no cluster fills them all. So the
+//! tables also share one limit, which is measured: see [`is_under_pressure`].
+
+use std::sync::OnceLock;
 
 const KIB: u64 = 1 << 10;
 const MIB: u64 = 1 << 20;
@@ -9,6 +14,18 @@ const MIB: u64 = 1 << 20;
 /// An answer with messages of several queues reads no further queue once it has this many bytes. So
 /// it is never much longer than one message, and it fits into a frame.
 pub const RESPONSE_LEN_SOFT_MAX: usize = 1 << 20;
+
+static PRESSURE_PROBE: OnceLock<fn() -> bool> = OnceLock::new();
+
+/// A server gives the function behind [`is_under_pressure`] at its start. Tools and simulations give none.
+pub fn set_pressure_probe(probe: fn() -> bool) {
+    PRESSURE_PROBE.get_or_init(|| probe);
+}
+
+/// True while this process uses more than [`MemoryBudget::outside_pools`].
+pub fn is_under_pressure() -> bool {
+    PRESSURE_PROBE.get().is_some_and(|probe| probe())
+}
 
 /// The bytes that a process may use. Limits of bytes are in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,6 +43,11 @@ impl MemoryBudget {
     /// True if memory that the kernel or the allocator keeps for speed could exhaust the budget.
     pub fn is_small(self) -> bool {
         self.0 < 1024 * MIB
+    }
+
+    /// All tables, caches and threads together. The pools of requests and answers have the other half.
+    pub fn outside_pools(self) -> u64 {
+        self.0 / 2
     }
 
     /// Long requests of all clients, from their first bytes to their answers. A message of the usual

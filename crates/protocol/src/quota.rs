@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 
+use crate::memory;
 use crate::sync::lock;
 
 /// The client that uses a resource: its user if it signs its requests, otherwise its address.
@@ -99,6 +100,17 @@ pub fn may_take(whole: u64, taken: u64, own: u64) -> bool {
     own < whole.saturating_sub(taken).saturating_mul(FAIR_SHARE_FACTOR)
 }
 
+/// Under memory pressure, only this part of a table counts as free.
+const RESERVE_SHARE: u64 = 128;
+
+/// The present limit of a table in memory, for [`may_take`]. `taken` parts of `whole` are in use.
+///
+/// Under [memory pressure](memory::is_under_pressure), each table is nearly full. A holder with less than
+/// a twentieth of `whole` still gets more, so that the one who has filled the memory stops nobody else.
+pub fn table_limit(whole: u64, taken: u64) -> u64 {
+    if memory::is_under_pressure() { whole.min(taken + whole / RESERVE_SHARE) } else { whole }
+}
+
 /// Counts how much of a resource each holder has, for [`may_take`].
 #[derive(Clone, Debug, Default)]
 pub struct FairQuota(Arc<Mutex<QuotaCounts>>);
@@ -114,6 +126,17 @@ impl FairQuota {
     pub fn has_room(&self, whole: u64, holder: &QuotaOwner, more: u64) -> bool {
         let (taken, own) = self.taken_and_own(holder);
         more.checked_sub(1).is_none_or(|rest| may_take(whole, taken + rest, own + rest))
+    }
+
+    /// Like [`has_room`](Self::has_room), for a table in memory. See [`table_limit`].
+    pub fn may_grow(&self, whole: u64, holder: &QuotaOwner, more: u64) -> bool {
+        more == 0 || self.has_room(self.table_limit(whole), holder, more)
+    }
+
+    /// See [`table_limit`].
+    pub fn table_limit(&self, whole: u64) -> u64 {
+        let taken = lock(&self.0).taken;
+        table_limit(whole, taken)
     }
 
     /// The parts of all holders, and those of `holder`.

@@ -1,16 +1,26 @@
 //! Finds out how much memory this process has, and keeps the pools that all its ports share.
 
 use std::ffi::c_int;
+use std::fs::File;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, OnceLock};
+use std::time::{Duration, Instant};
 
 use skua_config::ServerConfig;
-use skua_protocol::memory::MemoryBudget;
+use skua_protocol::memory::{MemoryBudget, set_pressure_probe};
 use skua_remoting::pool::MemoryPools;
 
 const M_TRIM_THRESHOLD: c_int = -1;
 const M_MMAP_THRESHOLD: c_int = -3;
 const M_ARENA_MAX: c_int = -8;
+
+/// A measurement of the memory is used again for this time, because each pop asks for it.
+const MEASUREMENT_TTL: Duration = Duration::from_millis(10);
+/// The allocator stops other threads while it gives memory back, so it does that seldom.
+const TRIM_INTERVAL: Duration = Duration::from_secs(5);
+const PRESSURE_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 static MEMORY_LIMITS: OnceLock<MemoryLimits> = OnceLock::new();
 
@@ -20,6 +30,68 @@ pub(crate) struct MemoryLimits {
     pub budget: MemoryBudget,
     pub pools: MemoryPools,
     source: &'static str,
+    pressure: PressureGauge,
+}
+
+/// Compares the memory of this process with its budget, whenever a table wants to grow.
+struct PressureGauge {
+    /// Stays open, because clients can use up the descriptors.
+    statm: Option<File>,
+    is_high: AtomicBool,
+    last: Mutex<PressureTimes>,
+}
+
+#[derive(Default)]
+struct PressureTimes {
+    measured: Option<Instant>,
+    trimmed: Option<Instant>,
+    warned: Option<Instant>,
+}
+
+impl PressureGauge {
+    fn open() -> Self {
+        let statm = File::open("/proc/self/statm").ok();
+        Self { statm, is_high: false.into(), last: Mutex::default() }
+    }
+
+    /// The resident bytes that belong to no file.
+    fn private_bytes(&self) -> Option<u64> {
+        let mut text = [0; 160];
+        let len = self.statm.as_ref()?.read_at(&mut text, 0).ok()?;
+        let mut pages = str::from_utf8(&text[..len]).ok()?.split(' ').skip(1).map(str::parse);
+        let (resident, of_files): (u64, u64) = (pages.next()?.ok()?, pages.next()?.ok()?);
+        Some(resident.saturating_sub(of_files) * rustix::param::page_size() as u64)
+    }
+
+    fn is_high(&self, budget: MemoryBudget, pools: &MemoryPools) -> bool {
+        let now = Instant::now();
+        let is_due = |last: &mut Option<Instant>, interval| {
+            let is_due = last.is_none_or(|last| now - last >= interval);
+            is_due.then(|| *last = Some(now)).is_some()
+        };
+        if let Ok(mut last) = self.last.try_lock()
+            && is_due(&mut last.measured, MEASUREMENT_TTL)
+        {
+            let in_pools = pools.all().iter().map(|pool| pool.held()).sum();
+            let used = self.private_bytes().unwrap_or(0).saturating_sub(in_pools);
+            let is_high = used > budget.outside_pools();
+            self.is_high.store(is_high, Ordering::Relaxed);
+            // The allocator keeps the memory of deleted entries, so the pressure would never end.
+            if is_high && is_due(&mut last.trimmed, TRIM_INTERVAL) {
+                let _ = std::thread::Builder::new().name("trim".into()).spawn(trim_allocator);
+            }
+            if is_high && is_due(&mut last.warned, PRESSURE_WARNING_INTERVAL) {
+                tracing::warn!(
+                    used_mib = used >> 20,
+                    limit_mib = budget.0 >> 20,
+                    "tables and caches use more than half of the memory, so users with many entries \
+                     get no further ones: delete topics and groups that are not used, or give this \
+                     server more memory"
+                );
+            }
+        }
+        self.is_high.load(Ordering::Relaxed)
+    }
 }
 
 impl MemoryLimits {
@@ -32,6 +104,10 @@ impl MemoryLimits {
     pub(crate) fn start(config: &ServerConfig) {
         let Self { budget, source, .. } =
             MEMORY_LIMITS.get_or_init(|| Self::find(config.memory_limit_mib));
+        set_pressure_probe(|| {
+            let Self { pressure, budget, pools, .. } = Self::get();
+            pressure.is_high(*budget, pools)
+        });
         if budget.is_small() {
             // Answers of the usual 256 KiB stay below this, so they need no system call.
             return_large_blocks(512 << 10, 128 << 10);
@@ -68,7 +144,8 @@ impl MemoryLimits {
             given if (1..=available).contains(&given) => (MemoryBudget(given), "memoryLimitMiB"),
             _ => (MemoryBudget(available), source),
         };
-        Self { available, budget, pools: MemoryPools::new(budget), source }
+        let (pools, pressure) = (MemoryPools::new(budget), PressureGauge::open());
+        Self { available, budget, pools, source, pressure }
     }
 }
 
@@ -90,6 +167,18 @@ fn tune_allocator(parameter: c_int, value: c_int) {
             safe fn mallopt(parameter: c_int, value: c_int) -> c_int;
         }
         mallopt(parameter, value);
+    }
+}
+
+/// Makes glibc's allocator give its free pages back to the kernel.
+fn trim_allocator() {
+    #[cfg(target_env = "gnu")]
+    {
+        // SAFETY: this is the declaration of glibc's `malloc.h`, and the function accepts all values.
+        unsafe extern "C" {
+            safe fn malloc_trim(kept: usize) -> c_int;
+        }
+        malloc_trim(0);
     }
 }
 

@@ -212,7 +212,7 @@ impl ConsumerRegistry {
             |member: &GroupMember| (MEMBER_OVERHEAD_BYTES + member.client_id.len()) as u64;
         let needed = member_bytes(&member).saturating_sub(known.as_deref().map_or(0, member_bytes))
             + growth(before.as_deref(), beat, &holder);
-        if !self.bytes.has_room(self.bytes_max, &holder, needed) {
+        if !self.bytes.may_grow(self.bytes_max, &holder, needed) {
             // A member goes on with the subscriptions that it has.
             known.inspect(|known| known.see(now));
             return None;

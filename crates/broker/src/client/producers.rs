@@ -129,7 +129,7 @@ impl ProducerRegistry {
                 let len =
                     (MEMBER_OVERHEAD_BYTES + 2 * (member.client_id.len() + group.len())) as u64;
                 let holder = member.peer.holder();
-                if !writer.bytes.has_room(self.bytes_max, &holder, len) {
+                if !writer.bytes.may_grow(self.bytes_max, &holder, len) {
                     return false;
                 }
                 let share = writer.bytes.take(holder, len);

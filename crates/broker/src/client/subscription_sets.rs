@@ -85,7 +85,7 @@ impl GroupMembers {
                     |it: &TopicFilter| FILTER_OVERHEAD_BYTES + it.topic.len() + it.expression.len();
                 let len = filters.iter().map(of_one).sum::<usize>() as u64;
                 let holder = member.peer.holder();
-                bytes.has_room(bytes_max, &holder, len).then(|| {
+                bytes.may_grow(bytes_max, &holder, len).then(|| {
                     Arc::new(TopicFilters { list: filters.into(), _share: bytes.take(holder, len) })
                 })
             })

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use skua_protocol::frame::FRAME_LEN_MAX;
 use skua_protocol::memory::MemoryBudget;
-use skua_protocol::quota::{FairQuota, QuotaOwner, QuotaPermit, may_take};
+use skua_protocol::quota::{FairQuota, QuotaOwner, QuotaPermit, may_take, table_limit};
 
 use super::{ConsumerOffsets, GroupOffsets};
 
@@ -81,15 +81,16 @@ impl OffsetTableQuota {
         holder: &QuotaOwner,
     ) -> Result<(), OffsetTableFull> {
         let taken = self.taken.load(Ordering::Relaxed);
+        let limit = table_limit(self.limit, taken);
         // Nobody has more than all together, so usually there is no need to look.
-        if may_take(self.limit, taken + len, taken + len) {
+        if may_take(limit, taken + len, taken + len) {
             return Ok(());
         }
         let (_, own) = self.holders.taken_and_own(holder);
-        if may_take(self.limit, taken + len, own + inherited + len) {
+        if may_take(limit, taken + len, own + inherited + len) {
             Ok(())
         } else {
-            Err(OffsetTableFull { limit: self.limit, taken, own, queues })
+            Err(OffsetTableFull { limit, taken, own, queues })
         }
     }
 }

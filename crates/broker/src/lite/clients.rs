@@ -212,14 +212,18 @@ impl LiteClients {
         rules: &LiteOptions,
     ) -> Result<(), SubscribeError> {
         let known = self.subscriptions.get(&member(of.client, of.group));
-        if known.is_none() && !self.clients.has_room(rules.clients_max as u64, of.holder, 1) {
-            return Err(SubscribeError::TooMany(rules.clients_max));
+        if known.is_none() && !self.clients.may_grow(rules.clients_max as u64, of.holder, 1) {
+            return Err(SubscribeError::TooMany(
+                self.clients.table_limit(rules.clients_max as u64) as usize,
+            ));
         }
         let holder = known.map_or(of.holder, |known| known.slots.holder());
-        if self.slots.has_room(rules.subscriptions_max as u64, holder, more as u64) {
+        if self.slots.may_grow(rules.subscriptions_max as u64, holder, more as u64) {
             Ok(())
         } else {
-            Err(SubscribeError::TooMany(rules.subscriptions_max))
+            Err(SubscribeError::TooMany(
+                self.slots.table_limit(rules.subscriptions_max as u64) as usize
+            ))
         }
     }
 

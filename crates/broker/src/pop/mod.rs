@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
 use skua_protocol::memory::MemoryBudget;
-use skua_protocol::quota::{QuotaOwner, may_take};
+use skua_protocol::quota::{QuotaOwner, may_take, table_limit};
 use skua_protocol::sync::{lock, try_lock};
 use skua_protocol::{Millis, PhysicalOffset, QueueId};
 use skua_store::{AppendReceipt, Epoch};
@@ -119,9 +119,14 @@ impl PopState {
         self.pending.load(Ordering::Relaxed)
     }
 
+    /// The most check points that may be pending now.
+    pub(crate) fn pending_limit(&self) -> usize {
+        table_limit(self.pending_max as u64, self.pending() as u64) as usize
+    }
+
     /// Whether a user may have one more check point for a group.
     pub(crate) fn has_room(&self, holder: &QuotaOwner, group: &str) -> bool {
-        let (whole, taken) = (self.pending_max as u64, self.pending() as u64);
+        let (whole, taken) = (self.pending_limit() as u64, self.pending() as u64);
         self.users.note(holder, group, whole, taken);
         // No user has more than all together, so usually there is no need to count.
         may_take(whole, taken, taken) || {

@@ -143,7 +143,7 @@ pub(crate) fn check_room(
     }
     Err(RequestError::TooManyCheckPoints {
         pending: broker.pop.pending(),
-        limit: broker.pop.pending_max,
+        limit: broker.pop.pending_limit(),
     })
 }
 

@@ -203,13 +203,14 @@ impl ConsumerFilters {
                 return Ok(());
             }
         }
-        if !self.index.memory.has_room(self.bytes_max, by, 1) {
+        if !self.index.memory.may_grow(self.bytes_max, by, 1) {
             self.clean(0, now);
         }
-        if !self.index.memory.has_room(self.bytes_max, by, 1) {
+        if !self.index.memory.may_grow(self.bytes_max, by, 1) {
             let (taken, own) = self.index.memory.taken_and_own(by);
             self.remove(topic, group);
-            return Err(FilterRegisterError::Full { own, taken, limit: self.bytes_max });
+            let limit = self.index.memory.table_limit(self.bytes_max);
+            return Err(FilterRegisterError::Full { own, taken, limit });
         }
         let compiled = match compile(expression_type, sub_string) {
             Ok(compiled) => compiled,

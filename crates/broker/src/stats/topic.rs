@@ -32,7 +32,8 @@ struct StatsCharge {
 impl StatsCharge {
     fn try_add(&self, bytes: usize) -> bool {
         let order = Ordering::Relaxed;
-        let fits = self.budget.0.fetch_update(order, order, |left| left.checked_sub(bytes)).is_ok();
+        let fits = !skua_protocol::memory::is_under_pressure()
+            && self.budget.0.fetch_update(order, order, |left| left.checked_sub(bytes)).is_ok();
         if fits {
             self.bytes.fetch_add(bytes, order);
         }

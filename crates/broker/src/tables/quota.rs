@@ -13,11 +13,11 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use skua_acl::{Authorizer, UserType};
+use skua_acl::Authorizer;
 use skua_protocol::body::{SubscriptionGroupConfig, TopicConfig};
 use skua_protocol::frame::FRAME_LEN_MAX;
-use skua_protocol::memory::MemoryBudget;
-use skua_protocol::quota::{QuotaOwner, may_take};
+use skua_protocol::memory::{self, MemoryBudget};
+use skua_protocol::quota::{QuotaOwner, may_take, table_limit};
 use skua_protocol::sync::lock;
 use skua_protocol::{json, names};
 use skua_store::Store;
@@ -408,11 +408,16 @@ impl TableQuota {
         let budget = self.budget;
         let of_memory =
             if table.is_of_consumers() { budget.queue_locks() } else { budget.definitions() };
-        (of_memory as u64, "memory").min((disk_share(store).max(POOL_BYTES_MIN), "disk space"))
+        let taken = lock(&self.charges).pool(table).taken;
+        (table_limit(of_memory as u64, taken), "memory")
+            .min((disk_share(store).max(POOL_BYTES_MIN), "disk space"))
     }
 
     /// How much of its limit the fullest pool takes. From 87 on, one user may get no more.
     pub(crate) fn percent_taken(&self, store: &Store) -> u64 {
+        if memory::is_under_pressure() {
+            return 100;
+        }
         let percent = |table| {
             let (limit, _) = self.limit(table, store);
             lock(&self.charges).pool(table).taken * 100 / limit
@@ -543,10 +548,9 @@ impl<'a> TableWriter<'a> {
     /// Super users have no limit, because they must be able to repair a broker that is full. The brokers'
     /// account has one, because it carries the requests of tenants from other brokers.
     fn is_super(&self) -> bool {
-        let Some(Sender { tables, authorizer, owner: QuotaOwner::User(name), .. }) = &self.0 else {
+        let Some(Sender { authorizer, owner: QuotaOwner::User(name), .. }) = &self.0 else {
             return false;
         };
-        tables.users.acl_table().load().user(name).is_some_and(|it| it.kind == UserType::Super)
-            && !authorizer.is_of_brokers_alone(name)
+        authorizer.is_administrator(name)
     }
 }

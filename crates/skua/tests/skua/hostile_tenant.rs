@@ -359,3 +359,19 @@ fn others_are_served_while_a_tenant_attacks_a_small_broker_for_long() {
     cluster.forget_bobs_view();
     cluster.check_restart(&scene, true).expect("the broker starts again");
 }
+
+#[test]
+fn a_tenant_fills_neither_the_memory_nor_the_log_with_all_tables_together() {
+    let scene = crate::common::scene();
+    let cluster = Cluster::start(&scene, Topology::Single).expect("a broker");
+    cluster.fill_tables().expect("the tenant is served");
+    assert!(cluster.memory_mib() <= 35, "{} MiB", cluster.memory_mib());
+    cluster.check_service().expect("the other tenant gets new entries");
+    cluster.work_as_others(0).expect("the others are served");
+
+    let log = cluster.brokers[0].process.output();
+    assert!(log.contains("tables and caches use more than half of the memory"));
+    let lines = |text| log.matches(text).count();
+    assert_eq!(lines("INFO topic created or changed"), 1000);
+    assert!(lines("INFO changed by request") > 1000, "the audit log is incomplete");
+}

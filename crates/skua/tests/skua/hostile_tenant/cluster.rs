@@ -370,7 +370,7 @@ impl Cluster {
         Ok(())
     }
 
-    fn check_service(&self) -> Result<()> {
+    pub(super) fn check_service(&self) -> Result<()> {
         let view = eventually(|| self.read_as_bob()).context("the other tenant cannot read")?;
         for (now, before) in view.iter().zip(&self.bobs_view) {
             ensure!(now == before, "the other tenant sees {now:.600} instead of {before}");
@@ -400,6 +400,54 @@ impl Cluster {
         admin.ask(RequestCode::AuthDeleteUser, &format!("username={name}"), "")?;
         admin.ask(RequestCode::GetBrokerRuntimeInfo, "", "")?;
         admin.delete(&name, &name).map(drop)
+    }
+
+    /// `eve` adds entries to each table of the broker, until it refuses them.
+    pub(super) fn fill_tables(&self) -> Result<()> {
+        let mut eve = self.connect("eve")?;
+        eve.create_topic("eve-topic", "")?;
+        eve.create_group("eve-group", json!({}))?;
+        let long = |nth: usize| format!("eve-{nth:0>100}");
+        let mut fill = |add: &dyn Fn(&mut Client, usize) -> Result<Command>| {
+            let refusal = (0..20_000).find_map(|nth| add(&mut eve, nth).err());
+            eprintln!("{} MiB: {}", self.memory_mib(), refusal.expect("each table has a limit"));
+        };
+        fill(&|eve, nth| {
+            let topics = Vec::from_iter((0..50).map(|it| json!({ "topic": long(it) })));
+            let groups = json!([{ "groupName": long(nth), "subscriptionDataSet": topics }]);
+            let beat = json!({ "clientID": "eve-client", "consumerDataSet": groups });
+            eve.ask(RequestCode::HeartBeat, "", &beat.to_string())
+        });
+        fill(&|eve, nth| {
+            let groups =
+                Vec::from_iter((0..50).map(|it| json!({ "groupName": long(50 * nth + it) })));
+            let beat = json!({ "clientID": "eve-client", "producerDataSet": groups });
+            eve.ask(RequestCode::HeartBeat, "", &beat.to_string())
+        });
+        fill(&|eve, nth| {
+            eve.create_topic(&long(nth), "")?;
+            let sent = eve.send(&long(nth), 0, "");
+            // The pull is for the statistics. It may come before the message is in its queue.
+            let pull = "consumerGroup=eve-group&queueId=0&queueOffset=0&maxMsgNums=1&sysFlag=4";
+            let pull = format!("{pull}&subscription=*&topic={}", long(nth));
+            let _ = eve.ask(RequestCode::PullMessage, &pull, "");
+            sent
+        });
+        fill(&|eve, nth| {
+            let queue =
+                json!({ "topic": long(nth % 1000), "brokerName": "broker-a", "queueId": 0 });
+            let lock =
+                json!({ "clientId": long(0), "consumerGroup": long(nth / 1000), "mqSet": [queue] });
+            let locked = eve.ask(RequestCode::LockBatchMq, "", &lock.to_string())?;
+            ensure!(locked.body.len() > 100, "no lock");
+            Ok(locked)
+        });
+        fill(&|eve, nth| {
+            let queue = format!("consumerGroup={}&topic={}", long(nth / 1000), long(nth % 1000));
+            eve.ask(RequestCode::UpdateConsumerOffset, &(queue + "&queueId=0&commitOffset=0"), "")
+        });
+        fill(&|eve, nth| eve.create_group(&long(nth), json!({})));
+        Ok(())
     }
 
     /// The administrator deletes the topics and groups of `eve`, so that she has room for new attacks.
