@@ -455,7 +455,10 @@ impl ConsumerOffsets {
         });
         let Some((before, is_new)) = committed else { return false };
         if is_new {
-            self.journal.push(key);
+            self.journal.push_commit(key);
+        }
+        if journals && before.is_none_or(|before| offset < before) {
+            self.journal.mark_urgent();
         }
         if local {
             self.may_have_local.store(true, Ordering::SeqCst);

@@ -26,6 +26,11 @@ pub(crate) trait ReplicatedTable {
     /// Notes an entry as changed, if it still exists.
     fn note_entry(&self, name: &str);
     fn has_changes(&self) -> bool;
+
+    /// False if the loss of all changes would only make messages come again.
+    fn has_urgent_changes(&self) -> bool {
+        self.has_changes()
+    }
     /// Moves as many noted changes to `change` as one record may have.
     fn take_changes(&self, change: &mut MetadataRecord);
     /// Notes changes again that could not be written to the log.

@@ -330,6 +330,11 @@ impl MetadataTables {
         self.logged().iter().any(|table| table.has_changes())
     }
 
+    /// See [`ReplicatedTable::has_urgent_changes`].
+    pub(crate) fn has_urgent_changes(&self) -> bool {
+        self.logged().iter().any(|table| table.has_urgent_changes())
+    }
+
     /// Whether topics or subscription groups have changes that are not in the log yet.
     pub(crate) fn has_config_changes(&self) -> bool {
         self.topics.has_changes() || self.groups.has_changes()

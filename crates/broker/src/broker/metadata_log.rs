@@ -246,7 +246,7 @@ impl MetadataLog<'_> {
                         );
                         return Err(MetadataCommitError::Lost);
                     }
-                    log.wrote(change.snapshot, body.len() as u64);
+                    log.wrote(change.snapshot, body.len() as u64, self.clock.monotonic(now));
                     let deletes = change.note_deletions(receipt.physical_offset.0);
                     if deletes {
                         let deleted_topics = &self.tables.deleted_topics;
@@ -374,9 +374,13 @@ impl MetadataLog<'_> {
             let some = left.drain(left.len().saturating_sub(SNAPSHOT_ENTRIES_PER_WRITE)..);
             some.for_each(|entry| self.tables.note_entry(entry));
         }
-        if (self.tables.has_changes() || log.draft.is_some())
-            && let Err(cause) = self.append_changes(&mut log, now)
-        {
+        if log.draft.is_none() && !self.tables.has_changes() {
+            return;
+        }
+        let is_urgent = log.draft.is_some() || self.tables.has_urgent_changes();
+        if !is_urgent && log.are_commits_early(self.store.appended(), monotonic) {
+            self.scheduler.wake_to_log_tables(now);
+        } else if let Err(cause) = self.append_changes(&mut log, now) {
             skua_coverage::warn!(%cause, "table changes are not in the log yet");
             self.scheduler.wake_to_log_tables(now);
         }

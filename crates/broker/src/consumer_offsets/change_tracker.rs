@@ -32,6 +32,8 @@ struct DirtyOffsets {
     keys: VecDeque<GroupQueue<Box<str>>>,
     topics: Vec<String>,
     groups: Vec<String>,
+    /// A key has another cause than a commit that moves an offset forward.
+    is_urgent: bool,
 }
 
 impl OffsetChangeTracker {
@@ -39,7 +41,16 @@ impl OffsetChangeTracker {
         self.is_kept.load(Ordering::Acquire)
     }
 
-    pub(crate) fn push(&self, GroupQueue { topic, group, queue }: GroupQueue<&str>) {
+    pub(crate) fn push(&self, key: GroupQueue<&str>) {
+        self.push_commit(key);
+        self.mark_urgent();
+    }
+
+    pub(crate) fn mark_urgent(&self) {
+        lock(&self.changes).is_urgent = true;
+    }
+
+    pub(crate) fn push_commit(&self, GroupQueue { topic, group, queue }: GroupQueue<&str>) {
         lock(&self.changes).keys.push_back(GroupQueue {
             topic: topic.into(),
             group: group.into(),
@@ -67,8 +78,10 @@ impl ConsumerOffsets {
         key: GroupQueue<&str>,
         change: impl FnOnce(&mut QueueOffsetEntry) -> bool,
     ) {
-        if self.with_marks(key, |marks| change(marks) && marks.is_for_log()) {
-            self.journal.push(key);
+        match self.with_marks(key, |marks| change(marks).then(|| marks.is_for_log())) {
+            Some(true) => self.journal.push(key),
+            Some(false) => self.journal.mark_urgent(),
+            None => {}
         }
     }
 
@@ -140,9 +153,15 @@ impl ReplicatedTable for ConsumerOffsets {
         !(changes.keys.is_empty() && changes.topics.is_empty() && changes.groups.is_empty())
     }
 
+    fn has_urgent_changes(&self) -> bool {
+        let changes = lock(&self.journal.changes);
+        changes.is_urgent || !(changes.topics.is_empty() && changes.groups.is_empty())
+    }
+
     fn take_changes(&self, change: &mut MetadataRecord) {
         let (keys, removed_topics, removed_groups) = {
-            let DirtyOffsets { keys, topics, groups } = &mut *lock(&self.journal.changes);
+            let DirtyOffsets { keys, topics, groups, is_urgent } =
+                &mut *lock(&self.journal.changes);
             // A record that is too long for the log would block all later changes.
             let some = |names: &mut Vec<_>| {
                 names.split_off(names.len().saturating_sub(CONFIGS_PER_RECORD_MAX))
@@ -158,6 +177,7 @@ impl ReplicatedTable for ConsumerOffsets {
                 has_room
             });
             let count = fitting.count();
+            *is_urgent &= count < keys.len();
             (Vec::from_iter(keys.drain(..count)), removed_topics, removed_groups)
         };
         let mut taken = OffsetChanges { removed_topics, removed_groups, ..Default::default() };

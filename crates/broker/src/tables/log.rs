@@ -12,6 +12,10 @@ const SNAPSHOT_SPACING_FACTOR: u64 = 3;
 const SNAPSHOT_BYTES_PER_MS: u64 = 200;
 /// This many bytes of records are read quickly, however small the tables are.
 const REPLAY_BYTES_MIN: u64 = 1 << 20;
+/// The shortest time between two records that have only commits, in a log with few messages.
+const COMMIT_INTERVAL_MS: i64 = 950;
+/// Such records come more often if the messages between them have this many times their bytes.
+const COMMIT_SPACING_FACTOR: u64 = 3;
 /// More records after a snapshot make a start slow, because each may need its own read of the disk.
 const RECORDS_AFTER_SNAPSHOT_MAX: u64 = 4096;
 
@@ -26,6 +30,8 @@ pub(crate) struct MetadataLogState {
     kept: u64,
     /// The end of this leader's newest record in the commit log.
     end: PhysicalOffset,
+    /// The time of that record by the monotonic clock, and its length.
+    newest: Option<(Millis, u64)>,
     /// How often all changes have been written.
     rounds: u64,
     /// See [`set_back_at`](Self::set_back_at).
@@ -162,7 +168,8 @@ impl MetadataLogState {
     }
 
     /// This leader has appended a record of `len` bytes that names `snapshot`.
-    pub(crate) fn wrote(&mut self, snapshot: Option<MetadataSnapshot>, len: u64) {
+    pub(crate) fn wrote(&mut self, snapshot: Option<MetadataSnapshot>, len: u64, now: Millis) {
+        self.newest = Some((now, len));
         self.lens.replay += len;
         self.lens.later_records += 1;
         let Some(draft) = &mut self.draft else { return };
@@ -215,6 +222,15 @@ impl MetadataLogState {
         let pause_ms = (self.lens.snapshot / SNAPSHOT_BYTES_PER_MS) as i64;
         self.snapshot.is_some_and(|newest| due_at > newest.position.max(1))
             && self.drafted.is_some_and(|drafted| now.since(drafted) < pause_ms)
+    }
+
+    /// Whether commits should wait for further ones, because they would take more of the log than the
+    /// messages do. The commit log ends at `appended`.
+    pub(crate) fn are_commits_early(&self, appended: PhysicalOffset, now: Millis) -> bool {
+        self.newest.is_some_and(|(at, len)| {
+            now.since(at) < COMMIT_INTERVAL_MS
+                && appended.0.saturating_sub(self.end.0) < len * COMMIT_SPACING_FACTOR
+        })
     }
 
     /// The newest record sets an offset back or deletes a topic.

@@ -137,6 +137,22 @@ fn the_group_agrees_on_an_offset_before_it_is_answered() {
 }
 
 #[test]
+fn commits_of_a_quiet_topic_wait_for_a_second_unless_they_are_the_first_or_go_back() {
+    let mut leader = leader();
+    let mut is_logged_at_once = |offset| {
+        let (key, before) =
+            (GroupQueue { topic: "T", group: "g", queue: 0 }, records_in(&leader.store));
+        leader.broker.tables.offsets.commit(key, offset, leader.now);
+        leader.broker.scheduler().wake_to_save_offsets(leader.now);
+        leader.run_after(LINGER_MS);
+        agree(&leader.store);
+        records_in(&leader.store) > before
+    };
+    assert_eq!([5, 6, 7, 4].map(&mut is_logged_at_once), [true, false, false, true]);
+    assert_eq!((5..25).filter(|offset| is_logged_at_once(*offset)).count(), 1);
+}
+
+#[test]
 fn changes_that_no_answer_waits_for_share_a_record_and_reach_the_followers() {
     let mut leader = leader();
     let mut follower = TestBroker::with(MEMBER);
