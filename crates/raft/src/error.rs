@@ -86,7 +86,7 @@ pub enum ChangeError {
     Behind { id: u64, lag: u64 },
     #[error("the leader cannot remove itself; transfer the leadership first")]
     Leads,
-    #[error("n{} has a disk that is full, fails or stalls", .0.wrapping_sub(1))]
+    #[error("n{} has a disk that is full, fails or is slow", .0.wrapping_sub(1))]
     Degraded(u64),
     #[error("{0}")]
     Invalid(String),

@@ -75,7 +75,7 @@ pub(crate) enum FrameBody {
     /// Asks in which life the receiver heard the sender before this one.
     AskLastIncarnation,
     LastIncarnation(LastIncarnation),
-    /// The sender's disk is full, fails or stalls.
+    /// The sender's disk is full, fails or is slow.
     Degraded,
     /// The sender has been told to stop, so it should not lead again.
     Leaves,

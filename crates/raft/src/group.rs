@@ -73,6 +73,10 @@ struct MessagesAfterSync {
     ready: u64,
     messages: Vec<Message>,
     since: Millis,
+    /// The last entry that the sync covers.
+    last_index: u64,
+    /// See [`RaftNode::tick_late_syncs`].
+    late_ms: u64,
 }
 
 /// One member of the group. The documentation of the crate shows how to use it.
@@ -86,6 +90,7 @@ pub struct RaftNode {
     role: RaftRole,
     leading: Option<LeaderState>,
     awaited_syncs: VecDeque<MessagesAfterSync>,
+    slow_disk: degraded::SlowDiskDetector,
     next_sync: u64,
     /// This sync, and all before it, have finished.
     done_sync: u64,
@@ -159,6 +164,7 @@ impl RaftNode {
         self.now = Millis((self.ticks * self.options.tick_ms) as i64);
         self.note_advances();
         self.tick_flush();
+        self.tick_late_syncs();
         let every = |ms: u64| self.ticks % (ms / self.options.tick_ms).max(1) == 1;
         let is_second = every(HELLO_INTERVAL_MS) || self.options.tick_ms >= HELLO_INTERVAL_MS;
         if self.pending.is_some() && !self.finish_pending()? {
@@ -226,6 +232,7 @@ impl RaftNode {
         while self.awaited_syncs.front().is_some_and(|write| write.number <= number)
             && let Some(write) = self.awaited_syncs.pop_front()
         {
+            self.slow_disk.record(write.since, write.late_ms, self.now);
             ready = Some(write.ready);
             messages.extend(write.messages);
         }

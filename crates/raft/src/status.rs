@@ -24,7 +24,7 @@ pub struct PeerStatus {
     pub lag: Option<u64>,
     /// The leader is filling the member with a copy of the log.
     pub copies: bool,
-    /// The member's disk is full, fails or stalls.
+    /// The member's disk is full, fails or is slow.
     pub is_degraded: bool,
     /// This other member has been told to stop.
     pub is_leaving: bool,

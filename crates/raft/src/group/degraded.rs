@@ -1,6 +1,6 @@
 //! Keeps members that are degraded or about to stop from leading while others can lead.
 //!
-//! A member is *degraded* while its disk is full, fails or stalls. It tells the others, and has a lower
+//! A member is *degraded* while its disk is full, fails or is slow. It tells the others, and has a lower
 //! priority in elections. Members that could lead themselves and whose log is as long do not vote for
 //! it. A degraded leader names a successor ([`RaftNodeStatus::successor`](crate::RaftNodeStatus::successor)), and
 //! its owner hands the leadership over. If all members are degraded, the leader stays.
@@ -18,6 +18,13 @@ use crate::options::PeerId;
 const DEGRADED_TTL_MS: i64 = 10_000;
 /// A disk stalls if a sync takes this many milliseconds. That is half the time that clients wait.
 const SYNC_STALL_MS: i64 = 1500;
+/// A sync of a leader is late if it ends this many milliseconds after those of a majority, and takes
+/// this many times as long.
+const SYNC_LATE_MS: u64 = 75;
+const SYNC_LATE_FACTOR: u64 = 4;
+/// A disk is slow if most syncs are late in a period of at least this time and this many syncs.
+const SLOW_PERIOD_MS_MIN: i64 = 3000;
+const SLOW_PERIOD_SYNCS_MIN: u32 = 5;
 /// A successor must have been heard within this many milliseconds, and must lag by at most this
 /// many bytes.
 const LAST_CONTACT_MS_MAX: i64 = 2000;
@@ -29,14 +36,55 @@ const PRIORITY_CANNOT_LEAD: i64 = -2;
 const PRIORITY_SHOULD_NOT_LEAD: i64 = -1;
 const PRIORITY_CAN_LEAD: i64 = 0;
 
+/// Counts late syncs. A leader answers a send only after its own sync, but no follower delays a send.
+#[derive(Debug, Default)]
+pub(super) struct SlowDiskDetector {
+    period_start: Millis,
+    syncs: u32,
+    late_syncs: u32,
+    /// The result of the last period.
+    is_slow: bool,
+}
+
+impl SlowDiskDetector {
+    /// A sync that began at `since` has ended, `late_ms` after those of the others.
+    pub(super) fn record(&mut self, since: Millis, late_ms: u64, now: Millis) {
+        let others_ms = (now.since(since) as u64).saturating_sub(late_ms);
+        let is_late =
+            late_ms >= SYNC_LATE_MS && others_ms + late_ms >= others_ms * SYNC_LATE_FACTOR;
+        if self.syncs == 0 {
+            self.period_start = now;
+        }
+        self.syncs += 1;
+        self.late_syncs += u32::from(is_late);
+        if self.syncs >= SLOW_PERIOD_SYNCS_MIN && now.since(self.period_start) >= SLOW_PERIOD_MS_MIN
+        {
+            *self = Self { is_slow: self.late_syncs > self.syncs / 2, ..Self::default() };
+        }
+    }
+}
+
 impl RaftNode {
+    /// Adds a tick to each sync that only this member's disk delays. So a leader is not slow if all disks are.
+    pub(super) fn tick_late_syncs(&mut self) {
+        let awaited = match self.node.raft.state {
+            StateRole::Leader => self.node.raft.raft_log.committed,
+            // A follower cannot compare. It stays slow until its syncs are fast, so that it does not lead again.
+            _ if self.slow_disk.is_slow => u64::MAX,
+            _ => return,
+        };
+        for sync in self.awaited_syncs.iter_mut().take_while(|it| it.last_index <= awaited) {
+            sync.late_ms += self.options.tick_ms;
+        }
+    }
+
     /// True if acknowledgements have waited too long for this member's disk.
     pub(super) fn is_sync_stalled(&self) -> bool {
         self.awaited_syncs.front().is_some_and(|it| self.now.since(it.since) >= SYNC_STALL_MS)
     }
 
     pub(super) fn is_degraded(&self) -> bool {
-        self.store.is_degraded() || self.is_sync_stalled()
+        self.store.is_degraded() || self.is_sync_stalled() || self.slow_disk.is_slow
     }
 
     pub(super) fn set_priority(&mut self) {

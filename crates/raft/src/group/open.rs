@@ -152,6 +152,7 @@ impl RaftNode {
             role: RaftRole::Follower { leader: None },
             leading: None,
             awaited_syncs: VecDeque::new(),
+            slow_disk: <_>::default(),
             next_sync: 1,
             done_sync: 0,
             flush_asked: Millis(0),

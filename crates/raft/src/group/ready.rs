@@ -101,6 +101,8 @@ impl RaftNode {
                 ready: number,
                 messages: persisted,
                 since: self.now,
+                last_index: self.node.raft.raft_log.last_index(),
+                late_ms: 0,
             };
             self.effects.push_back(RaftEffect::Sync { number: self.next_sync });
             self.next_sync += 1;

@@ -213,6 +213,17 @@ impl Server {
         self.machine.stall_disk(SyncStall { below: below.into(), saves_first: false }, ms);
     }
 
+    /// Makes syncs wait for up to `sync_ms` milliseconds, during the next `ms` milliseconds.
+    pub fn slow_down_disk(&self, sync_ms: i64, ms: i64) {
+        let (server, world) = (self.clone(), self.sim.world().clone());
+        self.sim.spawn(async move {
+            for _ in 0..ms / sync_ms {
+                server.stall_disk("/store", sync_ms);
+                world.sleep(sync_ms + 1).await;
+            }
+        });
+    }
+
     /// Makes all reads below a path fail for `ms` milliseconds.
     pub fn fail_reads(&self, below: &'static str, ms: i64) {
         self.fail_calls(FailingCalls::Reads, below, ms);

@@ -221,14 +221,14 @@ impl RaftAdmin {
                     Ok(()) => {
                         skua_coverage::warn!(
                             %to,
-                            "the disk of this member is full, fails or stalls, so another member leads now"
+                            "the disk of this member is full, fails or is slow, so another member leads now"
                         );
                     }
                     Err(cause) => {
                         skua_coverage::warn!(
                             %to,
                             cause,
-                            "the disk of this member is full, fails or stalls, but no other member could take the leadership"
+                            "the disk of this member is full, fails or is slow, but no other member could take the leadership"
                         );
                         runtime.sleep(LEADER_TRANSFER_TIMEOUT).await;
                     }

@@ -24,6 +24,49 @@ fn a_leader_whose_disk_stalls_is_replaced() {
     });
 }
 
+/// Sends for `ms` milliseconds. Returns the longest time that a send has needed.
+fn longest_send(sim: &Scenario, leader: &Server, ms: i64) -> i64 {
+    let (end, mut longest) = (sim.now().plus(ms), 0);
+    while sim.now() < end {
+        let start = sim.now();
+        leader.call(message(TOPIC, 0, "body", ""));
+        longest = longest.max(sim.now().since(start));
+        sim.sleep(20);
+    }
+    longest
+}
+
+#[test]
+fn one_slow_disk_does_not_slow_a_group() {
+    scenario(|sim| {
+        let group = sim.raft_group(3, "flushDiskType=SYNC_FLUSH");
+        let slow = group.leader();
+        slow.wait_send(TOPIC);
+        let healthy = longest_send(sim, &slow, 3000);
+        slow.slow_down_disk(200, 60_000);
+        sim.within(10_000, "another leader", || {
+            slow.call_within(1000, message(TOPIC, 0, "body", ""));
+            group.leader().addr() != slow.addr()
+        });
+        let leader = group.leader();
+        leader.wait_send(TOPIC);
+        let longest = longest_send(sim, &leader, 20_000);
+        assert!(longest <= 2 * healthy, "{longest} ms instead of {healthy} ms");
+    });
+}
+
+#[test]
+fn a_leader_stays_if_all_disks_are_slow() {
+    scenario(|sim| {
+        let group = sim.raft_group(3, "flushDiskType=SYNC_FLUSH");
+        let leader = group.leader();
+        leader.wait_send(TOPIC);
+        group.members.iter().for_each(|member| member.slow_down_disk(200, 20_000));
+        longest_send(sim, &leader, 20_000);
+        assert_eq!(leader.logged("another member leads now"), 0);
+    });
+}
+
 #[test]
 fn a_master_in_controller_mode_whose_disk_stalls_is_replaced() {
     scenario(|sim| {
