@@ -101,6 +101,16 @@ impl MemoryBudget {
         self.part(16 * KIB, 1024, 65_536)
     }
 
+    /// Connections stay open if all their buffers fit into this, whatever the process uses.
+    pub fn guaranteed_connections(self) -> u64 {
+        self.0 / 8
+    }
+
+    /// Further connections are closed if the process uses more than this, and is under pressure.
+    pub fn critical(self) -> u64 {
+        self.0 / 4 * 3
+    }
+
     /// The number of unfinished TLS handshakes of a port. Each may hold 64 KiB.
     pub fn tls_handshakes(self) -> usize {
         self.part(512 * KIB, 64, 4096)

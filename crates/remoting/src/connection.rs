@@ -27,6 +27,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, Sleep, sleep_until, timeout};
 
 use crate::blocking::JobAdmission;
+use crate::connection_memory::TLS_CONNECTION_BYTES;
 use crate::in_flight::{
     BlockingJob, FinishedRequest, InFlightRequest, InFlightRequests, PendingResponse,
     ResponseContext,
@@ -450,6 +451,7 @@ impl Connection {
                 if let Some(tls) = &self.shared().tls {
                     let config = tls.config()?;
                     self.shared().begin_handshake(self.link());
+                    self.registration.set_bytes(TLS_CONNECTION_BYTES);
                     let before = std::mem::take(&mut self.read).bytes.freeze();
                     self.socket.start_tls(before, config);
                     let time = Duration::from_millis(self.limits().tls_handshake_ms_max);

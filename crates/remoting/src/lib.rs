@@ -10,6 +10,7 @@
 mod blocking;
 mod client;
 mod connection;
+pub mod connection_memory;
 pub mod descriptors;
 mod dial;
 mod in_flight;

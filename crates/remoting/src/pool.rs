@@ -17,6 +17,8 @@ use skua_protocol::sync::lock;
 use skua_protocol::unclaimed::UnclaimedAnswers;
 use tokio::time::Instant;
 
+use crate::connection_memory::ConnectionMemory;
+
 /// Requests up to this length need no reservation, so they pass while long requests wait.
 pub const SMALL_REQUEST_LEN_MAX: usize = 4 * 1024;
 /// The room that a turn reserves: one message of the usual maximum size.
@@ -43,6 +45,7 @@ pub struct MemoryPools {
     pub answers: Arc<MemoryPool>,
     /// Answers of peers that wait for a turn in `answers`.
     pub unclaimed: Arc<UnclaimedAnswers>,
+    pub connections: Arc<ConnectionMemory>,
 }
 
 impl MemoryPools {
@@ -58,7 +61,13 @@ impl MemoryPools {
             large_polls: FairQuota::default(),
             answers: MemoryPool::new("answers", budget.answers(), patience),
             unclaimed: UnclaimedAnswers::new(budget.answers()),
+            connections: ConnectionMemory::new(budget),
         }
+    }
+
+    /// The bytes of requests and answers.
+    pub fn held(&self) -> u64 {
+        self.all().iter().map(|pool| pool.held()).sum()
     }
 
     pub fn all(&self) -> [&MemoryPool; 3] {

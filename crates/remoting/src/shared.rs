@@ -15,6 +15,7 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use crate::blocking::BlockingPool;
+use crate::connection_memory::{ConnectionPermit, Evictable, PLAIN_CONNECTION_BYTES};
 use crate::link::{ConnectionHandle, wall_clock};
 use crate::proxy_protocol::TrustedProxies;
 use crate::tls::ServerTls;
@@ -230,13 +231,34 @@ impl TransportState {
 pub(crate) struct ConnectionRegistration {
     pub shared: Arc<TransportState>,
     pub link: Arc<ConnectionHandle>,
+    /// Only the connections of a server have one.
+    permit: Option<ConnectionPermit>,
+}
+
+impl Evictable for ConnectionHandle {
+    fn owner(&self) -> QuotaOwner {
+        self.holder()
+    }
+
+    fn evict(&self) {
+        self.close();
+    }
 }
 
 impl ConnectionRegistration {
     pub(crate) fn new(shared: &Arc<TransportState>, link: &Arc<ConnectionHandle>) -> Self {
         RemotingMetrics::add(&shared.metrics.connections_now, 1);
         shared.links().insert(link.id(), Arc::clone(link));
-        Self { shared: Arc::clone(shared), link: Arc::clone(link) }
+        let mut registration =
+            Self { shared: Arc::clone(shared), link: Arc::clone(link), permit: None };
+        registration.set_bytes(PLAIN_CONNECTION_BYTES);
+        registration
+    }
+
+    /// See [`ConnectionMemory`](crate::connection_memory::ConnectionMemory).
+    pub(crate) fn set_bytes(&mut self, bytes: u64) {
+        let memory = &self.shared.limits.pools.connections;
+        self.permit = self.shared.is_server.then(|| memory.add(self.link.clone(), bytes));
     }
 
     /// Whom the memory of the connection counts for.

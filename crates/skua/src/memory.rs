@@ -72,8 +72,7 @@ impl PressureGauge {
         if let Ok(mut last) = self.last.try_lock()
             && is_due(&mut last.measured, MEASUREMENT_TTL)
         {
-            let in_pools = pools.all().iter().map(|pool| pool.held()).sum();
-            let used = self.private_bytes().unwrap_or(0).saturating_sub(in_pools);
+            let used = self.private_bytes().unwrap_or(0).saturating_sub(pools.held());
             let is_high = used > budget.outside_pools();
             self.is_high.store(is_high, Ordering::Relaxed);
             // The allocator keeps the memory of deleted entries, so the pressure would never end.
@@ -95,6 +94,25 @@ impl PressureGauge {
 }
 
 impl MemoryLimits {
+    /// Closes connections whenever the memory is nearly full. Sleeps while there are few.
+    fn shed_connections(&self) -> ! {
+        let Self { pressure, budget, pools, .. } = self;
+        let is_critical = || {
+            let used = pressure.private_bytes().unwrap_or(0);
+            used > budget.critical() && used.saturating_sub(pools.held()) > budget.outside_pools()
+        };
+        loop {
+            pools.connections.wait_until_crowded();
+            if is_critical() {
+                trim_allocator();
+                if is_critical() {
+                    pools.connections.shed();
+                }
+            }
+            std::thread::sleep(MEASUREMENT_TTL);
+        }
+    }
+
     /// The memory of this process. A server calls [`start`](Self::start) first.
     pub(crate) fn get() -> &'static Self {
         MEMORY_LIMITS.get_or_init(|| Self::find(0))
@@ -108,6 +126,10 @@ impl MemoryLimits {
             let Self { pressure, budget, pools, .. } = Self::get();
             pressure.is_high(*budget, pools)
         });
+        let shedding = std::thread::Builder::new().name("memory".into());
+        if let Err(error) = shedding.spawn(|| Self::get().shed_connections()) {
+            tracing::warn!(%error, "no thread watches the memory of connections");
+        }
         if budget.is_small() {
             // Answers of the usual 256 KiB stay below this, so they need no system call.
             return_large_blocks(512 << 10, 128 << 10);

@@ -20,6 +20,7 @@ use skua_protocol::memory::MemoryBudget;
 use skua_protocol::quota::{FairQuota, QuotaOwner, QuotaPermit, QuotaUsage, evict, room};
 use skua_protocol::service::ConnectionId;
 use skua_protocol::sync::lock;
+use skua_remoting::connection_memory::{ConnectionPermit, Evictable, HTTP2_CONNECTION_BYTES};
 use skua_remoting::descriptors;
 use skua_remoting::pool::{
     BlockedOn, ConnectionStalled, MemoryLease, MemoryPool, MemoryPools, SMALL_REQUEST_LEN_MAX,
@@ -175,7 +176,8 @@ impl ConnectionTable {
             all: self.clone(),
         });
         open.insert(connection.id, connection.clone());
-        Some(OpenConnection(connection))
+        let permit = self.pools.connections.add(connection.clone(), HTTP2_CONNECTION_BYTES);
+        Some(OpenConnection(connection, permit))
     }
 
     /// If the calls of this port fill their pool, closes connections of the client that has most. A
@@ -226,7 +228,20 @@ impl ConnectionTable {
 }
 
 /// The place of an open connection.
-pub(crate) struct OpenConnection(pub Arc<Connection>);
+pub(crate) struct OpenConnection(
+    pub Arc<Connection>,
+    #[expect(dead_code, reason = "it acts when it is dropped")] ConnectionPermit,
+);
+
+impl Evictable for Connection {
+    fn owner(&self) -> QuotaOwner {
+        self.holder()
+    }
+
+    fn evict(&self) {
+        self.close();
+    }
+}
 
 impl Drop for OpenConnection {
     fn drop(&mut self) {

@@ -5,6 +5,7 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::path::Path;
 
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::{Value, json};
 use skua_acl::binding::BINDING_FIELD;
 use skua_grpc::proto::Code;
@@ -188,4 +189,33 @@ fn a_stranger_gets_nothing_from_the_members_of_a_raft_group() {
         .split(';')
         .filter_map(|peer| peer.split_once('-'))
         .for_each(|(_, addr)| assert_closed(addr));
+}
+
+#[test]
+fn connections_with_full_buffers_are_closed_before_the_memory_runs_out() {
+    let limit = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).expect("it is allowed");
+    let scene = scene();
+    let cluster = Cluster::start(&scene, Topology::Single).expect("a broker");
+    let mut bob = cluster.connect("bob").expect("a connection");
+    let request = || Command::raw_request(RequestCode::CheckClientConfig, <_>::default());
+    bob.call(request()).expect("an answer");
+
+    // The preface, empty settings, and a header of 60,000 bytes in frames of which the last is incomplete.
+    let mut bytes = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0".to_vec();
+    for (kind, start) in [(1, &b"\0\x01a\x7f\xe0\xd4\x03"[..]), (9, b""), (9, b""), (9, b"")] {
+        bytes.extend([0, 0x40, 0, kind, 0, 0, 0, 0, 1]);
+        bytes.extend(start.iter().chain(&[b'a'; 0x4000]).take(0x4000));
+    }
+    let (port, mut open) = (grpc_of(&cluster.brokers[0].addr), Vec::new());
+    for _ in 0..1200 {
+        let mut socket = TcpStream::connect(&port).expect("a connection");
+        socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+        // The server may have closed the connection already.
+        let _ = socket.write_all(&bytes[..bytes.len() - 6000]).and_then(|()| socket.read(&mut [0]));
+        open.push(socket);
+        cluster.check_memory().expect("the limit holds");
+    }
+    assert!(cluster.brokers[0].process.output().contains("because the memory is nearly full"));
+    bob.call(request()).expect("the connection of another client stays");
 }
