@@ -13,6 +13,7 @@ pub enum HeaderCodec {
     Binary,
 }
 
+const REMARK_LEN_MAX: usize = 16 << 10;
 /// Bit 0 of `flag`: the command is a response.
 pub const FLAG_RESPONSE: i32 = 1;
 /// Bit 1 of `flag`: the sender waits for no answer, not even for an error.
@@ -72,7 +73,7 @@ impl Command {
 
     /// An error response. Clients show `remark` in their exceptions.
     pub fn error(code: ResponseCode, remark: impl Into<ByteString>) -> Self {
-        Self { remark: Some(remark.into()), ..Self::response(code) }
+        Self::response(code).with_remark(remark)
     }
 
     pub fn with_header(mut self, header: &impl ToFields) -> Self {
@@ -85,8 +86,15 @@ impl Command {
         self
     }
 
+    /// A long remark loses its middle, because errors repeat values of their requests.
     pub fn with_remark(mut self, remark: impl Into<ByteString>) -> Self {
-        self.remark = Some(remark.into());
+        let mut remark = remark.into();
+        if remark.len() > REMARK_LEN_MAX {
+            let start = &remark[..remark.floor_char_boundary(REMARK_LEN_MAX / 2)];
+            let end = &remark[remark.ceil_char_boundary(remark.len() - REMARK_LEN_MAX / 2)..];
+            remark = format!("{start}…{end}").into();
+        }
+        self.remark = Some(remark);
         self
     }
 

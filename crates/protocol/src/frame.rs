@@ -16,6 +16,9 @@ use crate::header::HeaderError;
 /// `com.rocketmq.remoting.frameMaxLength`).
 pub const FRAME_LEN_MAX: usize = 16 * 1024 * 1024;
 
+/// The most bytes of a request's header. Its texts may be encoded again, with six times their length.
+pub const REQUEST_HEADER_LEN_MAX: usize = 1 << 20;
+
 const LENGTH_FIELD_LEN: usize = 4;
 const HEADER_WORD_LEN: usize = 4;
 const HEADER_LEN_MASK: u32 = 0x00ff_ffff;

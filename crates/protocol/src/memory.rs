@@ -101,6 +101,12 @@ impl MemoryBudget {
         self.part(16 * KIB, 1024, 65_536)
     }
 
+    /// More room for long requests, while one client holds most of it. A message of the usual maximum
+    /// size fits.
+    pub fn long_requests_headroom(self) -> usize {
+        self.part(32, 5 * MIB, 64 * MIB)
+    }
+
     /// Connections stay open if all their buffers fit into this, whatever the process uses.
     pub fn guaranteed_connections(self) -> u64 {
         self.0 / 8

@@ -154,6 +154,7 @@ impl FairQuota {
 }
 
 /// An amount that is counted in [`FairQuota`].
+#[derive(Debug)]
 pub struct QuotaPermit {
     of: FairQuota,
     holder: QuotaOwner,

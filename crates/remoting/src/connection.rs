@@ -19,9 +19,10 @@ use std::time::Duration;
 
 use bytes::Buf;
 use skua_protocol::command::{Command, FLAG_RESPONSE, HeaderCodec};
+use skua_protocol::frame::{self, REQUEST_HEADER_LEN_MAX};
 use skua_protocol::pushes::Outbox;
 use skua_protocol::service::{ConnectionId, Peer, ServiceOutcome};
-use skua_protocol::{Millis, ResponseCode, frame};
+use skua_protocol::{Millis, ResponseCode};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, Sleep, sleep_until, timeout};
@@ -407,7 +408,13 @@ impl Connection {
                 continue;
             }
             let mut ticket = ResponseContext::new(&command, bytes, now);
-            if let Err(why) = ConnectionMemory::admit(&self.registration, &mut ticket) {
+            let header_len = bytes - command.body.len();
+            if header_len > REQUEST_HEADER_LEN_MAX {
+                let why = format!(
+                    "the request has a header of {header_len} bytes: accepted are {REQUEST_HEADER_LEN_MAX}"
+                );
+                self.answer(&ticket, Command::error(ResponseCode::SystemError, why));
+            } else if let Err(why) = ConnectionMemory::admit(&self.registration, &mut ticket) {
                 self.answer(&ticket, Command::error(ResponseCode::SystemBusy, why));
             } else if ticket.needs_turn() && !self.has_turn(cx) {
                 self.memory.hold(&ticket);
@@ -451,7 +458,9 @@ impl Connection {
                 if let Some(tls) = &self.shared().tls {
                     let config = tls.config()?;
                     self.shared().begin_handshake(self.link());
-                    self.registration.set_bytes(TLS_CONNECTION_BYTES);
+                    if let Some(permit) = &self.registration.permit {
+                        permit.resize(TLS_CONNECTION_BYTES);
+                    }
                     let before = std::mem::take(&mut self.read).bytes.freeze();
                     self.socket.start_tls(before, config);
                     let time = Duration::from_millis(self.limits().tls_handshake_ms_max);

@@ -95,6 +95,19 @@ impl ConnectionMemory {
     }
 }
 
+impl ConnectionPermit {
+    /// The connection may need `bytes` from now on.
+    pub fn resize(&self, bytes: u64) {
+        let mut table = lock(&self.memory.table);
+        let Some((_, counted)) = table.open.get_mut(&self.id) else { return };
+        let before = std::mem::replace(counted, bytes);
+        table.bytes = table.bytes - before + bytes;
+        if table.bytes > self.memory.guaranteed {
+            self.memory.changed.notify_one();
+        }
+    }
+}
+
 impl fmt::Debug for ConnectionMemory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} bytes of connections", lock(&self.table).bytes)

@@ -12,7 +12,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use skua_protocol::memory::MemoryBudget;
-use skua_protocol::quota::{FairQuota, QuotaOwner, room};
+use skua_protocol::quota::{FairQuota, QuotaOwner, QuotaPermit, room};
 use skua_protocol::sync::lock;
 use skua_protocol::unclaimed::UnclaimedAnswers;
 use tokio::time::Instant;
@@ -56,7 +56,12 @@ impl MemoryPools {
     /// `patience` is the time for which a stalled client may make others wait.
     pub fn with_patience(budget: MemoryBudget, patience: Duration) -> Self {
         Self {
-            long_requests: MemoryPool::new("long_requests", budget.long_requests(), patience),
+            long_requests: MemoryPool::with_headroom(
+                "long_requests",
+                budget.long_requests(),
+                budget.long_requests_headroom(),
+                patience,
+            ),
             short_requests: MemoryPool::new("short_requests", budget.short_requests(), patience),
             large_polls: FairQuota::default(),
             answers: MemoryPool::new("answers", budget.answers(), patience),
@@ -80,6 +85,11 @@ impl MemoryPools {
 pub struct MemoryPool {
     name: &'static str,
     limit: u64,
+    /// Bytes beyond the limit, for clients that have reserved no more than this. So a client that
+    /// sends slowly cannot keep the whole pool from the others.
+    headroom: u64,
+    /// The reservations of each client. Only a pool with headroom counts them.
+    reserved: FairQuota,
     patience: Duration,
     held: AtomicU64,
     /// The length of the queue, so that nobody takes its lock while there is room.
@@ -134,9 +144,30 @@ impl FairQueue {
 
 impl MemoryPool {
     fn new(name: &'static str, limit: usize, patience: Duration) -> Arc<Self> {
+        Self::with_headroom(name, limit, 0, patience)
+    }
+
+    fn with_headroom(
+        name: &'static str,
+        limit: usize,
+        headroom: usize,
+        patience: Duration,
+    ) -> Arc<Self> {
+        let (headroom, reserved) = (headroom as u64, FairQuota::default());
         let [held, waiting, waits, stalls] = <[AtomicU64; 4]>::default();
         let (limit, queue) = (limit as u64, Mutex::default());
-        Arc::new(Self { name, limit, patience, held, waiting, waits, stalls, queue })
+        Arc::new(Self {
+            name,
+            limit,
+            headroom,
+            reserved,
+            patience,
+            held,
+            waiting,
+            waits,
+            stalls,
+            queue,
+        })
     }
 
     pub fn name(&self) -> &'static str {
@@ -183,7 +214,7 @@ impl MemoryPool {
 
     /// A lease without bytes.
     pub fn lease(self: &Arc<Self>) -> MemoryLease {
-        MemoryLease { pool: Arc::clone(self), bytes: 0, place: None }
+        MemoryLease { pool: Arc::clone(self), bytes: 0, place: None, permit: None }
     }
 
     /// Counts that a client is slowed down or refused, and tells the operator from time to time.
@@ -207,6 +238,13 @@ impl MemoryPool {
     fn try_take(&self, bytes: u64) -> bool {
         let add = |held: u64| (held == 0 || held + bytes <= self.limit).then_some(held + bytes);
         self.held.fetch_update(SeqCst, SeqCst, add).is_ok()
+    }
+
+    /// Takes bytes beyond the limit, if `holder` has few and another client has most.
+    fn try_take_headroom(&self, bytes: u64, holder: &QuotaOwner) -> bool {
+        let (all, own) = self.reserved.taken_and_own(holder);
+        let add = |held: u64| Some(held + bytes).filter(|it| *it <= self.limit + self.headroom);
+        own <= self.headroom && own < all / 2 && self.held.fetch_update(SeqCst, SeqCst, add).is_ok()
     }
 
     fn release(&self, bytes: u64) {
@@ -243,6 +281,8 @@ pub struct MemoryLease {
     /// While `place` is set, these bytes are held only if the queue no longer has that place.
     bytes: u64,
     place: Option<FairQueuePosition>,
+    /// See [`MemoryPool::reserved`].
+    permit: Option<QuotaPermit>,
 }
 
 impl MemoryLease {
@@ -256,6 +296,7 @@ impl MemoryLease {
 
     /// Counts bytes that are in memory already, even above the limit. Ends a wait.
     pub fn set(&mut self, bytes: u64) {
+        self.permit = None;
         if let Some(place) = self.place.take()
             && self.pool.change_queue(|queue| queue.remove(place)).is_some()
         {
@@ -275,11 +316,16 @@ impl MemoryLease {
         &mut self,
         cx: &Context<'_>,
         bytes: u64,
-        holder: impl FnOnce() -> QuotaOwner,
+        holder: impl Fn() -> QuotaOwner,
     ) -> Poll<()> {
         if self.bytes == 0 {
             self.bytes = bytes;
-            if self.pool.waiting() > 0 || !self.pool.try_take(bytes) {
+            let pool = &self.pool;
+            self.permit = (pool.headroom > 0).then(|| pool.reserved.take(holder(), bytes));
+            let has_headroom = |it: &QuotaPermit| pool.try_take_headroom(bytes, it.holder());
+            let is_taken = pool.waiting() == 0 && pool.try_take(bytes)
+                || self.permit.as_ref().is_some_and(has_headroom);
+            if !is_taken {
                 let waiter = LeaseWaiter { bytes, holder: holder(), waker: cx.waker().clone() };
                 self.place = Some(self.pool.change_queue(|queue| queue.push(waiter)));
                 self.pool.count_wait();
@@ -297,7 +343,7 @@ impl MemoryLease {
 
     /// Ready if the caller may make an answer of unknown length. The caller counts that answer with
     /// another lease, and then empties this one.
-    pub fn poll_turn(&mut self, cx: &Context<'_>, holder: impl FnOnce() -> QuotaOwner) -> Poll<()> {
+    pub fn poll_turn(&mut self, cx: &Context<'_>, holder: impl Fn() -> QuotaOwner) -> Poll<()> {
         if self.bytes == 0 && !self.pool.is_full() {
             return Poll::Ready(());
         }
@@ -401,6 +447,15 @@ mod tests {
         assert_eq!((pool.held(), pool.waiting()), (0, 0));
         assert!(lock(&pool.queue).clients.is_empty());
         assert!(reserve(&mut pool.lease(), 1000, 1), "more than the limit, but alone");
+    }
+
+    #[test]
+    fn a_client_that_holds_the_whole_pool_does_not_stop_another() {
+        let pool = MemoryPool::with_headroom("test", 100, 25, STALL_TIMEOUT);
+        let [mut whole, mut more, mut other, mut third] = [(); 4].map(|()| pool.lease());
+        assert!(reserve(&mut whole, 100, 1) && !reserve(&mut more, 10, 1));
+        assert!(reserve(&mut other, 20, 2));
+        assert!(!reserve(&mut third, 20, 3), "the headroom has a limit, too");
     }
 
     #[test]

@@ -232,7 +232,7 @@ pub(crate) struct ConnectionRegistration {
     pub shared: Arc<TransportState>,
     pub link: Arc<ConnectionHandle>,
     /// Only the connections of a server have one.
-    permit: Option<ConnectionPermit>,
+    pub permit: Option<ConnectionPermit>,
 }
 
 impl Evictable for ConnectionHandle {
@@ -249,16 +249,9 @@ impl ConnectionRegistration {
     pub(crate) fn new(shared: &Arc<TransportState>, link: &Arc<ConnectionHandle>) -> Self {
         RemotingMetrics::add(&shared.metrics.connections_now, 1);
         shared.links().insert(link.id(), Arc::clone(link));
-        let mut registration =
-            Self { shared: Arc::clone(shared), link: Arc::clone(link), permit: None };
-        registration.set_bytes(PLAIN_CONNECTION_BYTES);
-        registration
-    }
-
-    /// See [`ConnectionMemory`](crate::connection_memory::ConnectionMemory).
-    pub(crate) fn set_bytes(&mut self, bytes: u64) {
-        let memory = &self.shared.limits.pools.connections;
-        self.permit = self.shared.is_server.then(|| memory.add(self.link.clone(), bytes));
+        let memory = &shared.limits.pools.connections;
+        let permit = shared.is_server.then(|| memory.add(link.clone(), PLAIN_CONNECTION_BYTES));
+        Self { shared: Arc::clone(shared), link: Arc::clone(link), permit }
     }
 
     /// Whom the memory of the connection counts for.

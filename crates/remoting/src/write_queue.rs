@@ -106,6 +106,11 @@ impl WriteQueue {
             self.pieces.pop_front();
         }
         self.tail.advance(n);
+        // The written part stays in memory with the rest, so both must count.
+        if n > 0 && !self.tail.is_empty() {
+            self.pieces.push_back(std::mem::take(&mut self.tail).freeze());
+            self.written_of_first = n;
+        }
     }
 
     /// Frees the memory of an empty queue.
@@ -151,6 +156,15 @@ mod tests {
         fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
             Poll::Ready(Ok(()))
         }
+    }
+
+    #[test]
+    fn the_written_part_of_small_frames_counts_until_all_are_written() {
+        let mut queue = WriteQueue::default();
+        (0..100).for_each(|_| queue.push(&Command::success()));
+        let held = queue.held();
+        queue.advance(held - 1);
+        assert_eq!(queue.held(), held);
     }
 
     #[test]

@@ -2,14 +2,14 @@
 
 use std::collections::VecDeque;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use anyhow::Context as _;
 use bytes::Bytes;
 use h2::server::SendResponse;
-use h2::{Ping, PingPong, RecvStream, SendStream};
+use h2::{FlowControl, Ping, PingPong, RecvStream, SendStream};
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Response};
@@ -32,6 +32,10 @@ use super::scheduler::CallSource;
 const STREAMS_MAX: u32 = 16_384;
 /// Bytes of the headers of a call.
 const HEADERS_LEN_MAX: u32 = 16 << 10;
+/// A frame of 256 bytes can keep a whole buffer of 16 KiB, and the library refuses many shorter frames.
+const UNREAD_DATA_FACTOR: u64 = 64;
+/// The list of a connection's bodies does not shrink below this, so that most calls need no new memory.
+const BODY_SLOTS_MIN: usize = 32;
 /// A connection ends if its client does not read this many refusals, because no pool counts them.
 const UNREAD_REJECTIONS_MAX: usize = 256;
 /// Balancers cut connections that are silent for a minute or so.
@@ -51,6 +55,10 @@ pub(crate) struct Http2Connection<S> {
     memory: Arc<Connection>,
     /// Each refusal of a call that is not written yet has a clone.
     refusals: Arc<()>,
+    /// The bodies of the calls, until they are dropped.
+    bodies: Vec<Weak<FlowControl>>,
+    /// Their unread bytes at the last count.
+    unread: usize,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
@@ -66,7 +74,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Connection<S> {
             .initial_connection_window_size(budget.grpc_connection_window() as u32)
             .handshake(AuthorityRewriter::new(stream))
             .await?;
-        Ok(Self { streams, memory, refusals: Arc::default() })
+        Ok(Self { streams, memory, refusals: Arc::default(), bodies: Vec::new(), unread: 0 })
+    }
+
+    /// Counts the data of calls that wait before they read it, for example after wrong passwords.
+    fn count_unread(&mut self) {
+        let mut unread = 0;
+        self.bodies
+            .retain(|body| body.upgrade().inspect(|it| unread += it.used_capacity()).is_some());
+        self.bodies.shrink_to(2 * self.bodies.len() + BODY_SLOTS_MIN);
+        if std::mem::replace(&mut self.unread, unread) != unread {
+            self.memory.set_buffered(unread as u64 * UNREAD_DATA_FACTOR);
+        }
     }
 }
 
@@ -83,15 +102,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> CallSource for Http2Connection<S> {
         context: &mut Context<'_>,
         calls: &mut VecDeque<AcceptedCall>,
     ) -> Poll<Self::End> {
-        while let Some((request, mut respond)) = ready!(self.streams.poll_accept(context)?) {
-            let (head, body) = request.into_parts();
+        while let Poll::Ready(accepted) = self.streams.poll_accept(context)? {
+            let Some((request, mut respond)) = accepted else { return Poll::Ready(Ok(())) };
+            let (head, mut body) = request.into_parts();
             match self.memory.call(&head.headers) {
-                Ok(call) => calls.push_back(AcceptedCall {
-                    head,
-                    body: Http2RequestBody(body),
-                    respond,
-                    call,
-                }),
+                Ok(call) => {
+                    let flow = Arc::new(body.flow_control().clone());
+                    self.bodies.push(Arc::downgrade(&flow));
+                    let body = Http2RequestBody { stream: body, _flow: flow };
+                    calls.push_back(AcceptedCall { head, body, respond, call });
+                }
                 Err(_) if Arc::strong_count(&self.refusals) > UNREAD_REJECTIONS_MAX => {
                     return Poll::Ready(Err(h2::Reason::ENHANCE_YOUR_CALM.into()));
                 }
@@ -103,7 +123,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> CallSource for Http2Connection<S> {
                 }
             }
         }
-        Poll::Ready(Ok(()))
+        // New calls usually read their data at once, and this method is called again after them.
+        if calls.is_empty() {
+            self.count_unread();
+        }
+        Poll::Pending
     }
 }
 
@@ -123,7 +147,11 @@ pub(crate) async fn keep_alive(mut pings: PingPong, connection: &Connection) -> 
 }
 
 /// The body of a call.
-pub(crate) struct Http2RequestBody(RecvStream);
+pub(crate) struct Http2RequestBody {
+    stream: RecvStream,
+    /// See [`Http2Connection::count_unread`].
+    _flow: Arc<FlowControl>,
+}
 
 impl Body for Http2RequestBody {
     type Data = Bytes;
@@ -133,14 +161,14 @@ impl Body for Http2RequestBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
-        let Some(data) = ready!(self.0.poll_data(context)?) else { return Poll::Ready(None) };
+        let Some(data) = ready!(self.stream.poll_data(context)?) else { return Poll::Ready(None) };
         // It fails only if the stream has ended, and then the window does not matter.
-        let _ = self.0.flow_control().release_capacity(data.len());
+        let _ = self.stream.flow_control().release_capacity(data.len());
         Poll::Ready(Some(Ok(Frame::data(data))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.0.is_end_stream()
+        self.stream.is_end_stream()
     }
 }
 

@@ -69,6 +69,8 @@ pub(crate) struct ConnectionTable {
 pub(crate) struct Connection {
     id: u64,
     holder: Mutex<QuotaOwner>,
+    /// It keeps this connection alive, so [`OpenConnection`] takes it out.
+    permit: Mutex<Option<ConnectionPermit>>,
     /// Bytes of its calls and their buffers.
     calls: Mutex<MemoryLease>,
     /// Bytes that are reserved for long requests.
@@ -159,6 +161,7 @@ impl ConnectionTable {
         let connection = Arc::new(Connection {
             id: self.next.fetch_add(1, Relaxed),
             holder: Mutex::new(holder),
+            permit: Mutex::default(),
             calls: Mutex::new(self.pools.short_requests.lease()),
             reserved: AtomicU64::new(0),
             unread: AtomicU64::new(0),
@@ -177,7 +180,8 @@ impl ConnectionTable {
         });
         open.insert(connection.id, connection.clone());
         let permit = self.pools.connections.add(connection.clone(), HTTP2_CONNECTION_BYTES);
-        Some(OpenConnection(connection, permit))
+        *lock(&connection.permit) = Some(permit);
+        Some(OpenConnection(connection))
     }
 
     /// If the calls of this port fill their pool, closes connections of the client that has most. A
@@ -228,10 +232,7 @@ impl ConnectionTable {
 }
 
 /// The place of an open connection.
-pub(crate) struct OpenConnection(
-    pub Arc<Connection>,
-    #[expect(dead_code, reason = "it acts when it is dropped")] ConnectionPermit,
-);
+pub(crate) struct OpenConnection(pub Arc<Connection>);
 
 impl Evictable for Connection {
     fn owner(&self) -> QuotaOwner {
@@ -246,6 +247,7 @@ impl Evictable for Connection {
 impl Drop for OpenConnection {
     fn drop(&mut self) {
         lock(&self.0.all.open).remove(&self.0.id);
+        lock(&self.0.permit).take();
     }
 }
 
@@ -264,6 +266,13 @@ impl Connection {
 
     fn holder(&self) -> QuotaOwner {
         lock(&self.holder).clone()
+    }
+
+    /// The HTTP/2 library may keep this many bytes for data that no call has read.
+    pub(crate) fn set_buffered(&self, bytes: u64) {
+        if let Some(permit) = &*lock(&self.permit) {
+            permit.resize(HTTP2_CONNECTION_BYTES + bytes);
+        }
     }
 
     /// The client is known better than by the other end of the socket.
