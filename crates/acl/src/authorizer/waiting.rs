@@ -25,10 +25,10 @@ impl AuthorizedRequest {
         &self.request
     }
 
-    /// The user who has signed the request, and the password.
-    pub fn signed_with(&self) -> Option<(&str, PasswordId)> {
+    /// The user who has signed the request, and the password. A certificate needs none.
+    pub fn signed_with(&self) -> Option<(&str, Option<PasswordId>)> {
         let fields = &self.request.fields;
-        fields.get(IMPERSONATOR_FIELD).or(fields.get(ACCESS_KEY)).zip(self.password)
+        Some((fields.get(IMPERSONATOR_FIELD).or(fields.get(ACCESS_KEY))?, self.password))
     }
 }
 
@@ -50,12 +50,18 @@ impl Authorizer {
         Some(AuthorizedRequest { request, from, password, acl_table, plain })
     }
 
-    /// Returns false if the password is no longer one of this user.
-    pub fn has_password(&self, user: &str, id: PasswordId) -> bool {
-        let is_in_table = |user: &User| self.passwords(user).any(|(it, _)| it.key.id == id);
+    /// Returns false if the user is deleted or disabled, or no longer has the password.
+    pub fn is_authenticated(&self, user: &str, password: Option<PasswordId>) -> bool {
+        let matches = |id| password.is_none_or(|it| it == id);
+        let is_in_table = |user: &User| {
+            user.status != UserStatus::Disable
+                && (password.is_none() || self.passwords(user).any(|(it, _)| matches(it.key.id)))
+        };
+        // With ACL 1.0, a request without a password comes from an address in a white list.
         self.rules.report_only
+            || self.rules.plain && password.is_none()
             || self.acl_table.load().user(user).is_some_and(is_in_table)
-            || self.plain.load().accounts.get(user).is_some_and(|it| it.key().id == id)
+            || self.plain.load().accounts.get(user).is_some_and(|it| matches(it.key().id))
     }
 
     /// Returns an error if the sender has lost the right to the answer.
@@ -75,7 +81,8 @@ impl Authorizer {
         if let Some(name) = user.filter(is_gone) {
             return Err(AuthError::Disabled(name.to_owned()));
         }
-        if before.signed_with().is_some_and(|(user, id)| !self.has_password(user, id)) {
+        let signed = before.signed_with().filter(|(_, password)| password.is_some());
+        if signed.is_some_and(|(user, password)| !self.is_authenticated(user, password)) {
             return Err(AuthError::Signature);
         }
         if self.rules.authorization_white.0.contains(&before.request.code) {

@@ -22,7 +22,7 @@ pub(super) struct HeartbeatPasswords {
 pub(super) struct HeartbeatPassword {
     all: Arc<HeartbeatPasswords>,
     key: ConnectionUser,
-    id: Mutex<PasswordId>,
+    id: Mutex<Option<PasswordId>>,
 }
 
 impl HeartbeatPasswords {
@@ -33,7 +33,7 @@ impl HeartbeatPasswords {
     pub(super) fn record(
         self: &Arc<Self>,
         connection: ConnectionId,
-        (user, id): (&str, PasswordId),
+        (user, id): (&str, Option<PasswordId>),
     ) -> Arc<HeartbeatPassword> {
         let (key, mut in_use) = ((connection, Arc::from(user)), lock(&self.in_use));
         if let Some(known) = in_use.get(&key).and_then(Weak::upgrade) {
@@ -61,7 +61,7 @@ pub(super) struct UserPeer {
     pub connection: Arc<dyn Peer>,
     pub holder: QuotaOwner,
     /// The broker keeps the peer of a heartbeat, and sends it messages: checks of transactions, and
-    /// replies. That must end with the password.
+    /// replies. That must end with the password or the user.
     pub password: Option<Arc<HeartbeatPassword>>,
 }
 
@@ -69,7 +69,7 @@ impl UserPeer {
     fn is_authenticated(&self) -> bool {
         self.password.as_ref().is_none_or(|it| {
             let id = *lock(&it.id);
-            it.all.authorizer.has_password(&it.key.1, id)
+            it.all.authorizer.is_authenticated(&it.key.1, id)
         })
     }
 }
