@@ -116,6 +116,8 @@ pub(crate) enum RequestError {
     DelayedBatch,
     #[error("the message is illegal: a batch cannot be part of a transaction")]
     HalfBatch,
+    #[error("a batch of this size holds at most {0} messages; split it")]
+    BatchLength(usize),
     #[error("batch is malformed: {0}")]
     Batch(RecordError),
     #[error("Required message key is missing")]

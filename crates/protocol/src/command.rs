@@ -98,6 +98,20 @@ impl Command {
         self
     }
 
+    /// Copies a request that may have to wait, so that it does not keep the buffer that it came in.
+    /// Returns the copy and the number of its bytes.
+    pub fn without_frame(mut self) -> (Self, usize) {
+        const FIELD_OVERHEAD_BYTES: usize = 24;
+        let mut len = self.body.len() + self.remark.as_ref().map_or(0, |remark| remark.len());
+        for (name, value) in std::mem::take(&mut self.fields).iter() {
+            self.fields.push(name, value);
+            len += FIELD_OVERHEAD_BYTES + name.len() + value.len();
+        }
+        self.remark = self.remark.map(|remark| String::from(&*remark).into());
+        self.body = self.body.to_vec().into();
+        (self, len)
+    }
+
     pub fn one_way(mut self) -> Self {
         self.flag |= FLAG_ONE_WAY;
         self

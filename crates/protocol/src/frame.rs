@@ -16,8 +16,8 @@ use crate::header::HeaderError;
 /// `com.rocketmq.remoting.frameMaxLength`).
 pub const FRAME_LEN_MAX: usize = 16 * 1024 * 1024;
 
-/// The most bytes of a request's header. Its texts may be encoded again, with six times their length.
-pub const REQUEST_HEADER_LEN_MAX: usize = 1 << 20;
+/// The most bytes of a request's header. The work for a list in it can need forty times its length.
+pub const REQUEST_HEADER_LEN_MAX: usize = 256 << 10;
 
 const LENGTH_FIELD_LEN: usize = 4;
 const HEADER_WORD_LEN: usize = 4;

@@ -37,17 +37,20 @@ pub enum JsonError {
     Unexpected(#[from] serde_json::Error),
 }
 
-/// Reads a body in standard JSON or in fastjson's form. The memory for it is bounded by its length, so
-/// that anybody may have sent it.
+/// Reads a body in standard JSON or in fastjson's form. The memory for it is bounded by its length and
+/// by the memory of the server, so that anybody may have sent it.
 pub fn from_slice<T: DeserializeOwned>(text: &[u8]) -> Result<T, JsonError> {
-    from_slice_within(text, usize::MAX)
+    check_len(text)?;
+    DecodeBudget::for_text(text).at_most(crate::memory::decoded_body_max()).read(text)
 }
 
-/// Like [`from_slice`], but also takes at most `memory` bytes.
+fn check_len(text: &[u8]) -> Result<(), JsonError> {
+    if text.len() > TEXT_LEN_MAX { Err(JsonError::TooLong { len: text.len() }) } else { Ok(()) }
+}
+
+/// Like [`from_slice`], for a caller that has reserved `memory` bytes.
 pub fn from_slice_within<T: DeserializeOwned>(text: &[u8], memory: usize) -> Result<T, JsonError> {
-    if text.len() > TEXT_LEN_MAX {
-        return Err(JsonError::TooLong { len: text.len() });
-    }
+    check_len(text)?;
     DecodeBudget::for_text(text).within(memory, text)?.read(text)
 }
 

@@ -17,6 +17,18 @@ pub const RESPONSE_LEN_SOFT_MAX: usize = 1 << 20;
 
 static PRESSURE_PROBE: OnceLock<fn() -> bool> = OnceLock::new();
 
+static DECODED_BODY_MAX: OnceLock<usize> = OnceLock::new();
+
+/// A server gives its budget at its start. Tools and simulations give none.
+pub fn limit_decoded_bodies(budget: MemoryBudget) {
+    DECODED_BODY_MAX.get_or_init(|| budget.part(16, 8 * MIB, 256 * MIB));
+}
+
+/// The memory for the lists and maps of one JSON body. Each worker may decode one, outside the pools.
+pub(crate) fn decoded_body_max() -> usize {
+    DECODED_BODY_MAX.get().copied().unwrap_or(usize::MAX)
+}
+
 /// A server gives the function behind [`is_under_pressure`] at its start. Tools and simulations give none.
 pub fn set_pressure_probe(probe: fn() -> bool) {
     PRESSURE_PROBE.get_or_init(|| probe);
@@ -101,9 +113,9 @@ impl MemoryBudget {
         self.part(16 * KIB, 1024, 65_536)
     }
 
-    /// More room for long requests, while one client holds most of it. A message of the usual maximum
+    /// More room in a pool, while one client holds most of it. A message of the usual maximum
     /// size fits.
-    pub fn long_requests_headroom(self) -> usize {
+    pub fn pool_headroom(self) -> usize {
         self.part(32, 5 * MIB, 64 * MIB)
     }
 

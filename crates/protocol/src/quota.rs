@@ -130,7 +130,8 @@ impl FairQuota {
 
     /// Like [`has_room`](Self::has_room), for a table in memory. See [`table_limit`].
     pub fn may_grow(&self, whole: u64, holder: &QuotaOwner, more: u64) -> bool {
-        more == 0 || self.has_room(self.table_limit(whole), holder, more)
+        let (taken, _) = self.taken_and_own(holder);
+        more == 0 || self.has_room(table_limit(whole, taken + more), holder, more)
     }
 
     /// See [`table_limit`].

@@ -52,6 +52,8 @@ mod memory;
 
 /// Rounds, and so reads, of one wake-up before other connections get their turn.
 const ROUNDS_PER_POLL: usize = 2;
+/// A request that may wait long keeps at most this many bytes of other requests in memory.
+const SHARED_BYTES_MAX: usize = 1024;
 /// Calls time out in steps of this length, so that the table of calls is searched rarely.
 const CALL_TIMEOUT_GRANULARITY: Duration = Duration::from_millis(5);
 /// Time for the client to close first after the last answer before a stop. Closing a socket with
@@ -222,7 +224,9 @@ impl Connection {
     /// Returns true if there is more work to do at once.
     fn go_rounds(&mut self, cx: &mut Context<'_>, now: Instant) -> Result<bool, CloseReason> {
         let pools = &self.registration.shared.limits.pools;
-        let share = pools.short_requests.share(|| self.metrics().connections_now.load(Relaxed));
+        let share = pools
+            .short_requests
+            .share(|| self.metrics().connections_now.load(Relaxed), || self.registration.holder());
         self.lacks_answer_room = pools.answers.is_full();
         self.memory.begin(cx, &self.registration, share);
         for _ in 0..ROUNDS_PER_POLL {
@@ -340,8 +344,7 @@ impl Connection {
             self.memory.release(&ticket);
             self.settle(ticket, outcome);
             if lease.is_some() {
-                self.memory
-                    .count_answers(&self.registration.shared.limits.pools, self.write.held());
+                self.memory.count_answers(&self.registration, self.write.held());
             }
         }
     }
@@ -391,7 +394,8 @@ impl Connection {
         let ahead_max = self.tally.bytes_out + self.limits().answer_bytes_queued_max as u64;
         while !self.answers_full() && !self.requests_full() && self.tally.bytes_out < ahead_max {
             let before = self.read.bytes.len();
-            let Some(command) = frame::decode_up_to(&mut self.read.bytes, frame_len_max)? else {
+            let Some(mut command) = frame::decode_up_to(&mut self.read.bytes, frame_len_max)?
+            else {
                 self.count_drip(now);
                 return Ok(ServeBufferResult::Served);
             };
@@ -409,6 +413,10 @@ impl Connection {
             }
             let mut ticket = ResponseContext::new(&command, bytes, now);
             let header_len = bytes - command.body.len();
+            // A long poll must not keep the requests that came with it.
+            if self.read.batch_len > bytes + SHARED_BYTES_MAX && ticket.needs_turn() {
+                (command, _) = command.without_frame();
+            }
             if header_len > REQUEST_HEADER_LEN_MAX {
                 let why = format!(
                     "the request has a header of {header_len} bytes: accepted are {REQUEST_HEADER_LEN_MAX}"

@@ -55,24 +55,21 @@ impl MemoryPools {
 
     /// `patience` is the time for which a stalled client may make others wait.
     pub fn with_patience(budget: MemoryBudget, patience: Duration) -> Self {
+        let pool = |name, limit, headroom| MemoryPool::new(name, limit, headroom, patience);
+        let short_requests = budget.short_requests();
         Self {
-            long_requests: MemoryPool::with_headroom(
-                "long_requests",
-                budget.long_requests(),
-                budget.long_requests_headroom(),
-                patience,
-            ),
-            short_requests: MemoryPool::new("short_requests", budget.short_requests(), patience),
+            long_requests: pool("long_requests", budget.long_requests(), budget.pool_headroom()),
+            short_requests: pool("short_requests", short_requests, short_requests / 2),
             large_polls: FairQuota::default(),
-            answers: MemoryPool::new("answers", budget.answers(), patience),
+            answers: pool("answers", budget.answers(), budget.pool_headroom()),
             unclaimed: UnclaimedAnswers::new(budget.answers()),
             connections: ConnectionMemory::new(budget),
         }
     }
 
-    /// The bytes of requests and answers.
+    /// The bytes of requests and answers, as far as they are within the limits.
     pub fn held(&self) -> u64 {
-        self.all().iter().map(|pool| pool.held()).sum()
+        self.all().iter().map(|pool| pool.held().min(pool.limit)).sum()
     }
 
     pub fn all(&self) -> [&MemoryPool; 3] {
@@ -85,11 +82,12 @@ impl MemoryPools {
 pub struct MemoryPool {
     name: &'static str,
     limit: u64,
-    /// Bytes beyond the limit, for clients that have reserved no more than this. So a client that
-    /// sends slowly cannot keep the whole pool from the others.
+    /// While one client fills the pool, all others together may have this many bytes beyond the limit.
     headroom: u64,
-    /// The reservations of each client. Only a pool with headroom counts them.
-    reserved: FairQuota,
+    /// The bytes of each client. Leases are counted here only while the pool is half full.
+    holders: FairQuota,
+    /// The client that had most bytes when the last ones were counted.
+    largest: Mutex<Option<QuotaOwner>>,
     patience: Duration,
     held: AtomicU64,
     /// The length of the queue, so that nobody takes its lock while there is room.
@@ -143,30 +141,19 @@ impl FairQueue {
 }
 
 impl MemoryPool {
-    fn new(name: &'static str, limit: usize, patience: Duration) -> Arc<Self> {
-        Self::with_headroom(name, limit, 0, patience)
-    }
-
-    fn with_headroom(
-        name: &'static str,
-        limit: usize,
-        headroom: usize,
-        patience: Duration,
-    ) -> Arc<Self> {
-        let (headroom, reserved) = (headroom as u64, FairQuota::default());
-        let [held, waiting, waits, stalls] = <[AtomicU64; 4]>::default();
-        let (limit, queue) = (limit as u64, Mutex::default());
+    fn new(name: &'static str, limit: usize, headroom: usize, patience: Duration) -> Arc<Self> {
         Arc::new(Self {
             name,
-            limit,
-            headroom,
-            reserved,
+            limit: limit as u64,
+            headroom: headroom as u64,
+            holders: FairQuota::default(),
+            largest: Mutex::default(),
             patience,
-            held,
-            waiting,
-            waits,
-            stalls,
-            queue,
+            held: AtomicU64::new(0),
+            waiting: AtomicU64::new(0),
+            waits: AtomicU64::new(0),
+            stalls: AtomicU64::new(0),
+            queue: Mutex::default(),
         })
     }
 
@@ -202,9 +189,18 @@ impl MemoryPool {
         self.held() >= self.limit || self.waiting() > 0
     }
 
-    /// The bytes that each of the `connections` may hold now.
-    pub fn share(&self, connections: impl FnOnce() -> u64) -> u64 {
-        if self.is_full() { self.limit / connections().max(1) } else { u64::MAX }
+    fn is_half_full(&self) -> bool {
+        self.held() > self.limit / 2
+    }
+
+    /// The bytes that a connection of `holder` may hold now. The port has so many `connections`.
+    pub fn share(
+        &self,
+        connections: impl FnOnce() -> u64,
+        holder: impl FnOnce() -> QuotaOwner,
+    ) -> u64 {
+        let is_limited = self.is_full() && !self.has_headroom(&holder());
+        if is_limited { self.limit / connections().max(1) } else { u64::MAX }
     }
 
     /// The time after which a connection that is slowed down, or too slow, checks that again.
@@ -240,11 +236,23 @@ impl MemoryPool {
         self.held.fetch_update(SeqCst, SeqCst, add).is_ok()
     }
 
-    /// Takes bytes beyond the limit, if `holder` has few and another client has most.
-    fn try_take_headroom(&self, bytes: u64, holder: &QuotaOwner) -> bool {
-        let (all, own) = self.reserved.taken_and_own(holder);
-        let add = |held: u64| Some(held + bytes).filter(|it| *it <= self.limit + self.headroom);
-        own <= self.headroom && own < all / 2 && self.held.fetch_update(SeqCst, SeqCst, add).is_ok()
+    /// Counts `bytes` for `holder`, until the permit is dropped.
+    fn attribute(&self, holder: QuotaOwner, bytes: u64) -> QuotaPermit {
+        let permit = self.holders.take(holder, bytes);
+        let own = |holder| self.holders.taken_and_own(holder).1;
+        let mut largest = lock(&self.largest);
+        if largest.as_ref().is_none_or(|it| own(it) < own(permit.holder())) {
+            *largest = Some(permit.holder().clone());
+        }
+        permit
+    }
+
+    /// Whether `holder` may go on although the pool is full, because another client has filled it.
+    fn has_headroom(&self, holder: &QuotaOwner) -> bool {
+        lock(&self.largest).as_ref().filter(|largest| *largest != holder).is_some_and(|largest| {
+            let (all, most) = self.holders.taken_and_own(largest);
+            all - most <= self.headroom.min(most)
+        })
     }
 
     fn release(&self, bytes: u64) {
@@ -281,7 +289,7 @@ pub struct MemoryLease {
     /// While `place` is set, these bytes are held only if the queue no longer has that place.
     bytes: u64,
     place: Option<FairQueuePosition>,
-    /// See [`MemoryPool::reserved`].
+    /// See [`MemoryPool::holders`].
     permit: Option<QuotaPermit>,
 }
 
@@ -310,6 +318,14 @@ impl MemoryLease {
         }
     }
 
+    /// Like [`set`](Self::set), for bytes that `holder` can keep in the pool.
+    pub fn set_for(&mut self, bytes: u64, holder: impl FnOnce() -> QuotaOwner) {
+        self.set(bytes);
+        if bytes > 0 && self.pool.is_half_full() {
+            self.permit = Some(self.pool.attribute(holder(), bytes));
+        }
+    }
+
     /// Gets `bytes` for an empty lease, as soon as they are free and `holder` has its turn. Ready at
     /// once if the lease has bytes.
     pub fn poll_reserve(
@@ -321,10 +337,14 @@ impl MemoryLease {
         if self.bytes == 0 {
             self.bytes = bytes;
             let pool = &self.pool;
-            self.permit = (pool.headroom > 0).then(|| pool.reserved.take(holder(), bytes));
-            let has_headroom = |it: &QuotaPermit| pool.try_take_headroom(bytes, it.holder());
-            let is_taken = pool.waiting() == 0 && pool.try_take(bytes)
-                || self.permit.as_ref().is_some_and(has_headroom);
+            let mut is_taken = pool.waiting() == 0 && pool.try_take(bytes);
+            if !is_taken || pool.is_half_full() {
+                let permit = self.permit.insert(pool.attribute(holder(), bytes));
+                if !is_taken && pool.has_headroom(permit.holder()) {
+                    pool.held.fetch_add(bytes, SeqCst);
+                    is_taken = true;
+                }
+            }
             if !is_taken {
                 let waiter = LeaseWaiter { bytes, holder: holder(), waker: cx.waker().clone() };
                 self.place = Some(self.pool.change_queue(|queue| queue.push(waiter)));
@@ -344,7 +364,7 @@ impl MemoryLease {
     /// Ready if the caller may make an answer of unknown length. The caller counts that answer with
     /// another lease, and then empties this one.
     pub fn poll_turn(&mut self, cx: &Context<'_>, holder: impl Fn() -> QuotaOwner) -> Poll<()> {
-        if self.bytes == 0 && !self.pool.is_full() {
+        if self.bytes == 0 && (!self.pool.is_full() || self.pool.has_headroom(&holder())) {
             return Poll::Ready(());
         }
         self.poll_reserve(cx, DEFAULT_RESERVATION_BYTES.min(self.pool.limit / 4), holder)
@@ -433,7 +453,7 @@ mod tests {
 
     #[test]
     fn a_client_with_many_connections_does_not_make_another_wait_for_all_of_them() {
-        let pool = MemoryPool::new("test", 100, STALL_TIMEOUT);
+        let pool = MemoryPool::new("test", 100, 0, STALL_TIMEOUT);
         let mut many: Vec<_> = (0..50).map(|_| pool.lease()).collect();
         assert_eq!(many.iter_mut().filter_map(|one| reserve(one, 100, 1).then_some(())).count(), 1);
         let mut other = pool.lease();
@@ -451,11 +471,22 @@ mod tests {
 
     #[test]
     fn a_client_that_holds_the_whole_pool_does_not_stop_another() {
-        let pool = MemoryPool::with_headroom("test", 100, 25, STALL_TIMEOUT);
+        let pool = MemoryPool::new("test", 100, 25, STALL_TIMEOUT);
         let [mut whole, mut more, mut other, mut third] = [(); 4].map(|()| pool.lease());
         assert!(reserve(&mut whole, 100, 1) && !reserve(&mut more, 10, 1));
         assert!(reserve(&mut other, 20, 2));
         assert!(!reserve(&mut third, 20, 3), "the headroom has a limit, too");
+
+        let pool = MemoryPool::new("test", 100, 25, STALL_TIMEOUT);
+        let [slow, other] = [1, 2].map(|it| move || QuotaOwner::at([10, 0, 0, it].into()));
+        let mut unread = pool.lease();
+        unread.set_for(150, slow);
+        assert_eq!([slow, other].map(|it| pool.share(|| 10, it)), [10, u64::MAX]);
+        let context = Context::from_waker(Waker::noop());
+        assert_eq!(
+            [slow, other].map(|it| pool.lease().poll_turn(&context, it).is_ready()),
+            [false, true]
+        );
     }
 
     #[test]
@@ -468,7 +499,7 @@ mod tests {
         }
         for count in [10, 10_000] {
             let (pool, wakes) =
-                (MemoryPool::new("test", 100, STALL_TIMEOUT), Arc::new(Wakes(0.into())));
+                (MemoryPool::new("test", 100, 0, STALL_TIMEOUT), Arc::new(Wakes(0.into())));
             let waker = Waker::from(wakes.clone());
             let mut leases: Vec<_> = (0..count).map(|_| pool.lease()).collect();
             for lease in &mut leases {
@@ -482,7 +513,7 @@ mod tests {
 
     #[test]
     fn a_slow_connection_ends_only_while_others_wait() {
-        let (pool, start) = (MemoryPool::new("test", 1600, STALL_TIMEOUT), Instant::now());
+        let (pool, start) = (MemoryPool::new("test", 1600, 0, STALL_TIMEOUT), Instant::now());
         let (mut held, mut other) = (pool.lease(), pool.lease());
         held.set(1600);
         // The number of the first check that fails, with a check every half second.

@@ -1,7 +1,7 @@
 //! Bytes that were read from a connection and are not decoded yet.
 //!
 //! Connections read into a buffer of the worker thread and copy out exactly the bytes that came. So
-//! an idle connection holds no memory, and a waiting request only its own bytes. Frames longer than
+//! an idle connection holds no memory, and a waiting request only the bytes of its read. Frames longer than
 //! that buffer are read in place, into memory of their length.
 
 use std::cell::RefCell;
@@ -45,6 +45,8 @@ pub(crate) struct ReadBuffer {
     /// True if decoded frames share the memory of `bytes`. Code that takes frames out of `bytes`
     /// sets this.
     pub shared: bool,
+    /// The bytes of the last short read. Each of its frames keeps them all in memory.
+    pub batch_len: usize,
 }
 
 impl ReadBuffer {
@@ -69,6 +71,7 @@ impl ReadBuffer {
             if self.bytes.capacity() < reserved {
                 let start = std::mem::replace(&mut self.bytes, BytesMut::with_capacity(reserved));
                 self.bytes.extend_from_slice(&start);
+                self.batch_len = 0;
                 self.shared = false;
             }
             return pin!(socket.read_buf(&mut self.bytes)).poll(cx);
@@ -85,7 +88,7 @@ impl ReadBuffer {
                 let mut bytes = BytesMut::with_capacity(start + n);
                 bytes.extend_from_slice(&self.bytes);
                 bytes.extend_from_slice(target.filled());
-                self.bytes = bytes;
+                (self.bytes, self.batch_len) = (bytes, start + n);
                 self.shared = false;
             }
             Poll::Ready(Ok(n))

@@ -9,7 +9,7 @@ use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use skua_config::ServerConfig;
-use skua_protocol::memory::{MemoryBudget, set_pressure_probe};
+use skua_protocol::memory::{MemoryBudget, limit_decoded_bodies, set_pressure_probe};
 use skua_remoting::pool::MemoryPools;
 
 const M_TRIM_THRESHOLD: c_int = -1;
@@ -122,6 +122,7 @@ impl MemoryLimits {
     pub(crate) fn start(config: &ServerConfig) {
         let Self { budget, source, .. } =
             MEMORY_LIMITS.get_or_init(|| Self::find(config.memory_limit_mib));
+        limit_decoded_bodies(*budget);
         set_pressure_probe(|| {
             let Self { pressure, budget, pools, .. } = Self::get();
             pressure.is_high(*budget, pools)

@@ -81,7 +81,7 @@ impl OffsetTableQuota {
         holder: &QuotaOwner,
     ) -> Result<(), OffsetTableFull> {
         let taken = self.taken.load(Ordering::Relaxed);
-        let limit = table_limit(self.limit, taken);
+        let limit = table_limit(self.limit, taken + len);
         // Nobody has more than all together, so usually there is no need to look.
         if may_take(limit, taken + len, taken + len) {
             return Ok(());

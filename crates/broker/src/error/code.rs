@@ -110,6 +110,7 @@ impl RequestError {
             | E::BadProperty { .. }
             | E::InnerBatch(_)
             | E::InnerBatchLength(_)
+            | E::BatchLength(_)
             | E::AckQueue { .. }
             | E::AckOrder { .. }
             | E::TimerIllegal { .. }

@@ -42,6 +42,10 @@ impl DecodeBudget {
         Self::new(BASE_BUDGET_BYTES.saturating_add(text.len().saturating_mul(BUDGET_FACTOR)))
     }
 
+    pub(crate) fn at_most(self, size: usize) -> Self {
+        Self::new(self.size.min(size))
+    }
+
     /// The longest text that can be read with `memory` bytes.
     pub(crate) fn text_len_max(memory: usize) -> usize {
         memory / UNCOUNTED_TEXT_COPIES
@@ -50,7 +54,7 @@ impl DecodeBudget {
     /// Makes a new room so small that it fits into `memory` bytes together with the copies of `text`.
     pub(crate) fn within(self, memory: usize, text: &[u8]) -> Result<Self, JsonError> {
         let left = memory.checked_sub(text.len().saturating_mul(UNCOUNTED_TEXT_COPIES));
-        Ok(Self::new(self.size.min(left.ok_or(JsonError::TooLarge { max: memory })?)))
+        Ok(self.at_most(left.ok_or(JsonError::TooLarge { max: memory })?))
     }
 
     /// Takes room for something that is not read from JSON.

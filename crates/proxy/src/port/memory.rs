@@ -295,13 +295,13 @@ impl Connection {
     fn hold(&self, len: u64) {
         let mut calls = lock(&self.calls);
         let bytes = calls.bytes() + len;
-        calls.set(bytes);
+        calls.set_for(bytes, || self.holder());
     }
 
     fn free(&self, len: u64) {
         let mut calls = lock(&self.calls);
         let bytes = calls.bytes() - len;
-        calls.set(bytes);
+        calls.set_for(bytes, || self.holder());
     }
 
     /// Fails if the connection is too slow while others wait for its memory.
@@ -384,7 +384,7 @@ impl Connection {
             + headers.values().map(|value| HEADER_OVERHEAD_BYTES + value.len() as u64).sum::<u64>();
         let pool = &self.all.pools.short_requests;
         // If the pool is full, a connection gets an equal share, and always its first call.
-        if self.call_bytes() > pool.share(|| self.all.count() as u64) {
+        if self.call_bytes() > pool.share(|| self.all.count() as u64, || self.holder()) {
             return Err(refuse(pool, len as usize));
         }
         self.hold(len);
@@ -712,7 +712,7 @@ struct UnreadBytes {
 impl UnreadBytes {
     fn new(of: &Arc<Connection>, len: usize) -> Self {
         let (len, mut lease) = (len as u64, of.all.pools.answers.lease());
-        lease.set(len);
+        lease.set_for(len, || of.holder());
         if of.unread.fetch_add(len, Relaxed) == 0 {
             of.move_on();
         }

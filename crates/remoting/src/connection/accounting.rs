@@ -98,7 +98,7 @@ impl Connection {
         let (read, queued) = (self.read.held() as u64, self.write.held() as u64);
         let held =
             MemoryUsage { read, queued, written: self.tally.bytes_out, is_paused: self.paused };
-        self.memory.end(&self.registration.shared.limits.pools, held, now);
+        self.memory.end(&self.registration, held, now);
         self.show_buffered(read + queued);
         let buffered_shown = self.tally.buffered_shown;
         let tally = std::mem::replace(

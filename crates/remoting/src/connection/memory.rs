@@ -144,8 +144,8 @@ impl ConnectionMemory {
     }
 
     /// Counts the write queue before the end of the wake-up.
-    pub(crate) fn count_answers(&mut self, pools: &MemoryPools, queued: usize) {
-        self.leases(pools).answers.set(queued as u64);
+    pub(crate) fn count_answers(&mut self, of: &ConnectionRegistration, queued: usize) {
+        self.leases(&of.shared.limits.pools).answers.set_for(queued as u64, || of.holder());
     }
 
     /// Counts a large request that may wait long for its sender. The error is the text of the refusal.
@@ -194,7 +194,8 @@ impl ConnectionMemory {
     }
 
     /// Ends a wake-up, and tells the pools what the connection holds.
-    pub(crate) fn end(&mut self, pools: &MemoryPools, held: MemoryUsage, now: Instant) {
+    pub(crate) fn end(&mut self, of: &ConnectionRegistration, held: MemoryUsage, now: Instant) {
+        let (pools, holder) = (&of.shared.limits.pools, || of.holder());
         let moved = std::mem::take(&mut self.moved);
         if self.leases.is_none()
             && self.long_bytes + self.short_bytes + held.read + held.queued == 0
@@ -204,9 +205,9 @@ impl ConnectionMemory {
         let leases = self.leases.get_or_insert_with(|| MemoryLeases::new(pools));
         let frame = leases.frame.bytes();
         let unreserved = if frame > 0 { 0 } else { held.read };
-        leases.long_requests.set(self.long_bytes);
-        leases.short_requests.set(self.short_bytes + unreserved);
-        leases.answers.set(held.queued);
+        leases.long_requests.set_for(self.long_bytes, holder);
+        leases.short_requests.set_for(self.short_bytes + unreserved, holder);
+        leases.answers.set_for(held.queued, holder);
         if !(self.wants_turn && leases.turn.is_waiting()) {
             leases.turn.set(0);
         }

@@ -101,6 +101,7 @@ impl AuthorizingService {
                 let let_in = self.authorizer.let_in(&request, visitor, client.ip());
                 let heartbeat =
                     let_in.as_ref().filter(|_| request.code == RequestCode::HeartBeat as i32);
+                let heartbeat = heartbeat.filter(|_| self.authorizer.user_of(&request).is_some());
                 let password = heartbeat.and_then(AuthorizedRequest::signed_with);
                 let password = password.map(|it| self.passwords.record(peer.id(), it));
                 let of_user = (holder.is_some() || password.is_some()).then(|| {
@@ -178,7 +179,7 @@ impl Service for AuthorizingService {
         if !self.authorizer.trials.is_suspect(peer.id(), from, user) {
             return self.decide(peer, request, false, now);
         }
-        let (request, len) = without_frame(request);
+        let (request, len) = request.without_frame();
         match self.authorizer.trials.turn(peer.id(), from, len, now) {
             ThrottleDecision::Now => self.decide(peer, request, true, now),
             ThrottleDecision::After(wait) => {
@@ -208,20 +209,6 @@ impl Service for AuthorizingService {
         self.authorizer.trials.closed(peer);
         self.service.closed(peer, now);
     }
-}
-
-/// Copies a request that may have to wait, so that it does not keep its whole frame in memory.
-/// Returns the copy and the number of its bytes.
-pub(super) fn without_frame(mut request: Command) -> (Command, usize) {
-    const FIELD_OVERHEAD_BYTES: usize = 24;
-    let mut len = request.body.len() + request.remark.as_ref().map_or(0, |remark| remark.len());
-    for (name, value) in std::mem::take(&mut request.fields).iter() {
-        request.fields.push(name, value);
-        len += FIELD_OVERHEAD_BYTES + name.len() + value.len();
-    }
-    request.remark = request.remark.map(|remark| String::from(&*remark).into());
-    request.body = request.body.to_vec().into();
-    (request, len)
 }
 
 /// Finishes a request that is not served on its connection's turn.

@@ -361,7 +361,7 @@ impl NamesrvAuthorizer {
         + Send
         + 'static,
     ) -> ServiceOutcome {
-        let (request, len) = super::authorizing::without_frame(request);
+        let (request, len) = request.without_frame();
         match self.trials.turn(peer.id(), peer.remote_addr().ip(), len, now) {
             ThrottleDecision::Now => check(self, peer, request, now),
             ThrottleDecision::After(wait) => {

@@ -21,6 +21,9 @@ use crate::topic_table::Topic;
 /// A queue entry counts its messages in 16 bits.
 const INNER_MESSAGES_MAX: usize = i16::MAX as usize;
 
+/// A message of an official client has more bytes in a batch, because it has an id.
+const ITEM_LEN_MIN: usize = 64;
+
 impl SendRequest<'_> {
     /// Stores the messages of one body as records that follow each other in the log.
     pub(super) fn send_batch(
@@ -64,8 +67,13 @@ impl SendRequest<'_> {
             let sys_flag = sys_flag | FLAG_INNER_BATCH | FLAG_NEED_UNWRAP;
             return self.send_inner_batch(settings, header, topic, (queue, sys_flag), unique_id);
         }
+        // The record of an empty message needs twenty times its bytes in the batch.
+        let count_max = (self.request.body.len() / ITEM_LEN_MIN).max(INNER_MESSAGES_MAX);
         let mut records = Vec::new();
         for item in BatchItems::new(&self.request.body) {
+            if records.len() == count_max {
+                return Err(RequestError::BatchLength(count_max).into());
+            }
             let BatchItem { flag, body, properties } = item.map_err(RequestError::Batch)?;
             self.check_further_queues(settings, properties)?;
             self.admit_light_queues(settings, topic, properties)?;

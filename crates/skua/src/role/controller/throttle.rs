@@ -14,7 +14,7 @@ use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode};
 
 use crate::clock;
-use crate::role::authorizing::{answer_of, without_frame};
+use crate::role::authorizing::answer_of;
 
 /// The pause before each request in a queue.
 const THROTTLE_DELAY: Duration = Duration::from_millis(2);
@@ -90,7 +90,7 @@ impl Service for ThrottledService {
             let remark = format!("{QUEUED_REQUESTS_MAX} requests from this address wait already");
             return ServiceOutcome::Reply(Command::error(ResponseCode::SystemBusy, remark));
         }
-        let (peer, (request, _)) = (peer.clone(), without_frame(request));
+        let (peer, (request, _)) = (peer.clone(), request.without_frame());
         ServiceOutcome::Later(Box::pin(async move {
             let first = turn.lock().await;
             tokio::time::sleep(THROTTLE_DELAY).await;
