@@ -36,15 +36,24 @@ impl NamesrvAudit {
     }
 
     /// The action, the target and the new values of a request. `None` for reads, and for the requests
-    /// that brokers send all the time.
-    pub(super) fn entry(code: RequestCode, request: &Command) -> Option<AuditEntry> {
+    /// that brokers send all the time. `is_other_user`: a user has signed who is not the brokers' account.
+    pub(super) fn entry(
+        code: RequestCode,
+        request: &Command,
+        is_other_user: bool,
+    ) -> Option<AuditEntry> {
         let field = |name| request.fields.get(name).unwrap_or_default();
         let is_of_brokers = field("namespace") == SKUA_NAMESPACE
             && code == RequestCode::PutKvConfig
             && field("key")
                 .split_once('/')
                 .is_some_and(|(kind, _)| [DELETED_TOPICS_KEY, HAD_SLAVES_KEY].contains(&kind));
-        if code.effect() == RequestEffect::Reads || code.is_from_brokers() || is_of_brokers {
+        let is_routine = if is_other_user {
+            matches!(code, RequestCode::QueryDataVersion | RequestCode::BrokerHeartbeat)
+        } else {
+            code.is_from_brokers() || is_of_brokers
+        };
+        if code.effect() == RequestEffect::Reads || is_routine {
             return None;
         }
         // The sender can add fields that have no effect.
@@ -54,6 +63,9 @@ impl NamesrvAudit {
             }
             RequestCode::DeleteTopicInNamesrv | RequestCode::RegisterTopicInNamesrv => {
                 field("topic").to_owned()
+            }
+            RequestCode::RegisterBroker | RequestCode::UnregisterBroker => {
+                format!("{} at {}", field("brokerName"), field("brokerAddr"))
             }
             _ => field("brokerName").to_owned(),
         };

@@ -171,6 +171,8 @@ struct NamesrvAuthorizer {
 struct TrustedBrokers {
     /// The public keys of the brokers' account. Once there is one, brokers check every change.
     keys: Vec<String>,
+    /// The name of this account.
+    account: Option<String>,
     /// The addresses of brokers that have this account.
     vouchers: Vec<String>,
     /// Brokers of RocketMQ whose signature was confirmed, by the sender's address and the registered
@@ -178,6 +180,17 @@ struct TrustedBrokers {
     registered: HashMap<(IpAddr, String), BrokerIdentity>,
     /// The addresses of brokers that did not offer to check signatures before they were listed.
     unconfirmed: HashSet<String>,
+}
+
+impl TrustedBrokers {
+    /// Whether a proved sender has the brokers' account. Nothing is remembered of others, because their
+    /// passwords can be revoked. If that account is also the administrator's, the first registration names it.
+    fn is_account(&mut self, signer: Signer, user: &str) -> bool {
+        if signer == Signer::Brokers || self.account.is_none() {
+            self.account = Some(user.to_owned());
+        }
+        self.account.as_deref() == Some(user)
+    }
 }
 
 /// The registering broker: its cluster, name and id, and its account.
@@ -222,7 +235,7 @@ impl From<&AuthError> for NamesrvAuthError {
 
 /// A broker's answer about a signature.
 enum SignatureVerdict {
-    Allowed,
+    Allowed(Signer),
     /// The broker would refuse the sender, but its access control only reports.
     Tolerated,
     Refused(NamesrvAuthError),
@@ -311,7 +324,7 @@ impl Service for NamesrvAuthorizer {
             return self.service.clone().serve(peer, request, now);
         };
         if self.is_open {
-            return self.serve_allowed(peer, code, request, false, now);
+            return self.serve_allowed(peer, code, request, None, now);
         }
         self.in_turn(peer, request, now, move |guard, peer, request, now| {
             guard.change(peer, code, request, now)
@@ -434,17 +447,25 @@ impl NamesrvAuthorizer {
         }))
     }
 
-    /// Serves a request that its sender may send. `is_checked`: the sender is proved.
+    /// Serves a request that its sender may send. `signer` is `None` if the sender is not proved.
     fn serve_allowed(
         self: &Arc<Self>,
         peer: &Arc<dyn Peer>,
         code: RequestCode,
-        request: Command,
-        is_checked: bool,
+        mut request: Command,
+        signer: Option<Signer>,
         now: Millis,
     ) -> ServiceOutcome {
-        if is_checked && code.is_from_brokers() {
-            lock(&self.user_versions).record(peer.id(), &request);
+        let mut is_other_user = false;
+        if let Some(signer) = signer.filter(|_| is_from_brokers(code, &request)) {
+            let user = request.fields.get(ACCESS_KEY).unwrap_or_default();
+            is_other_user = !lock(&self.brokers).is_account(signer, user);
+            if is_other_user {
+                // The route must end soon after the user's password.
+                while request.fields.remove("heartbeatTimeoutMillis").is_some() {}
+            } else {
+                lock(&self.user_versions).record(peer.id(), &request);
+            }
         }
         let Some(audit) = self.audit.clone() else {
             return self.service.clone().serve(peer, request, now);
@@ -463,10 +484,11 @@ impl NamesrvAuthorizer {
             audit.tls.add_to(&mut report);
             return ServiceOutcome::Reply(Command::success().with_body(json::to_vec(&report)));
         }
-        let Some(entry) = NamesrvAudit::entry(code, &request) else {
+        let Some(entry) = NamesrvAudit::entry(code, &request, is_other_user) else {
             return self.service.clone().serve(peer, request, now);
         };
-        let user = request.fields.get(ACCESS_KEY).or(peer.certified_user()).filter(|_| is_checked);
+        let user =
+            request.fields.get(ACCESS_KEY).or(peer.certified_user()).filter(|_| signer.is_some());
         let user = user.map(|user| signer_name(user, &request)).unwrap_or_default();
         let entry =
             AuditEntry { time: now.0, user, address: peer.remote_addr().to_string(), ..entry };
@@ -496,16 +518,17 @@ impl NamesrvAuthorizer {
     ) -> ServiceOutcome {
         let from = peer.remote_addr().ip();
         let own = self.identify(&**peer, &request, now);
-        let is_known =
-            matches!(own, Some(Ok(signer)) if may(signer, is_from_brokers(code, &request)));
+        let signer = own.as_ref().and_then(|it| it.as_ref().ok().copied());
+        let signer = signer.filter(|it| may(*it, is_from_brokers(code, &request)));
+        let is_known = signer.is_some();
         let is_guarded = self.has_attesting_brokers();
         if is_known || self.accounts.is_none() && !is_guarded {
             let change = MutatingRequest::of(code, &request, from);
             if !is_known && self.is_new_broker(&change) {
                 return self.register_after_asking(peer.clone(), change, request, now);
             }
-            self.learn_voucher(change);
-            return self.serve_allowed(peer, code, request, is_known, now);
+            self.learn_voucher(change, signer);
+            return self.serve_allowed(peer, code, request, signer, now);
         }
         let refused = match own {
             Some(Err(refusal)) => (&refusal).into(),
@@ -524,8 +547,8 @@ impl NamesrvAuthorizer {
             match decided {
                 // The connection has ended, so nobody waits for the answer.
                 Ok(_) if !is_there => Command::success(),
-                Ok(is_proved) => {
-                    answer_of(self.serve_allowed(&peer, code, request, is_proved, now)).await
+                Ok(signer) => {
+                    answer_of(self.serve_allowed(&peer, code, request, signer, now)).await
                 }
                 Err(refused) => {
                     let answer = self.refuse(code, &request, &*peer, &refused, clock::now());
@@ -606,27 +629,29 @@ impl NamesrvAuthorizer {
                     return self.refuse(change.code, &request, &*peer, &refused, clock::now());
                 }
                 Ok(_) if !is_there => return Command::success(),
-                Ok(true) => self.serve_allowed(&peer, change.code, request, true, clock::now()),
+                Ok(signer @ Some(_)) => {
+                    self.serve_allowed(&peer, change.code, request, signer, clock::now())
+                }
                 // Another broker may check signatures by now.
-                Ok(false) => self.change(&peer, change.code, request, clock::now()),
+                Ok(None) => self.change(&peer, change.code, request, clock::now()),
             };
             answer_of(outcome).await
         }))
     }
 
-    /// Returns true if the broker checks signatures from now on.
+    /// Returns the signer if the broker checks signatures from now on.
     async fn ask_new_broker(
         &self,
         change: &MutatingRequest,
         now: Millis,
-    ) -> Result<bool, NamesrvAuthError> {
+    ) -> Result<Option<Signer>, NamesrvAuthError> {
         let addr = change.possible_voucher().unwrap_or_default();
         let _turn = self.checks.turn(&change.sender, change.frame.len(), now).await?;
         for _ in 0..NEW_BROKER_ATTEMPTS {
             match self.ask(addr, change).await {
-                SignatureVerdict::Allowed => {
-                    self.trust(change);
-                    return Ok(true);
+                SignatureVerdict::Allowed(signer) => {
+                    self.trust(change, signer);
+                    return Ok(Some(signer));
                 }
                 SignatureVerdict::Timeout => {}
                 SignatureVerdict::Tolerated
@@ -647,11 +672,11 @@ impl NamesrvAuthorizer {
                  authenticationEnabled=false if it may stay open"
             );
         }
-        Ok(false)
+        Ok(None)
     }
 
     /// Asks a broker that has registered whether it can check signatures.
-    fn learn_voucher(self: &Arc<Self>, change: MutatingRequest) {
+    fn learn_voucher(self: &Arc<Self>, change: MutatingRequest, signer: Option<Signer>) {
         let Some(addr) = change.possible_voucher().map(str::to_owned) else { return };
         if lock(&self.brokers).vouchers.contains(&addr) {
             return;
@@ -664,22 +689,25 @@ impl NamesrvAuthorizer {
             .is_some_and(Credentials::is_by_certificate)
         {
             lock(&self.brokers).keys = self.own_keys();
-            return self.trust(&change);
+            return self.trust(&change, signer.unwrap_or(Signer::Other));
         }
         let guard = self.clone();
         tokio::spawn(async move {
             // The change is answered already, so only its turn counts the copy of its frame.
             let turn = guard.checks.turn(&change.sender, change.frame.len(), clock::now()).await;
             let Ok(_turn) = turn else { return };
-            if let SignatureVerdict::Allowed = guard.ask(&addr, &change).await {
-                guard.trust(&change);
+            if let SignatureVerdict::Allowed(signer) = guard.ask(&addr, &change).await {
+                guard.trust(&change, signer);
             }
         });
     }
 
-    fn trust(&self, change: &MutatingRequest) {
+    fn trust(&self, change: &MutatingRequest, signer: Signer) {
         let Some((addr, identity)) = change.registers.clone() else { return };
         let mut brokers = lock(&self.brokers);
+        if !brokers.is_account(signer, &change.sender.1) {
+            return;
+        }
         if !change.is_bound {
             // Real names are short, and the number of entries alone does not bound their memory.
             if addr.len() + identity.cluster.len() + identity.name.len() > 3 * ADDRESS_LEN_MAX {
@@ -702,13 +730,13 @@ impl NamesrvAuthorizer {
     }
 
     /// Decides about a change when its turn comes. `refused` is the reason if no broker has another.
-    /// Returns false if the sender is only tolerated.
+    /// Returns `None` if the sender is only tolerated.
     async fn decide(
         &self,
         change: &MutatingRequest,
         refused: NamesrvAuthError,
         now: Millis,
-    ) -> Result<bool, NamesrvAuthError> {
+    ) -> Result<Option<Signer>, NamesrvAuthError> {
         let _turn = self.checks.turn(&change.sender, change.frame.len(), now).await?;
         // A broker that cannot read the question would look as if it were gone.
         let len = change.frame.len();
@@ -732,19 +760,20 @@ impl NamesrvAuthorizer {
         &self,
         change: &MutatingRequest,
         mut refused: NamesrvAuthError,
-    ) -> Result<bool, NamesrvAuthError> {
-        let is_believed =
-            |addr: &str| lock(&self.user_versions).is_believed(addr, &change.sender.1);
+    ) -> Result<Option<Signer>, NamesrvAuthError> {
+        // Each broker has the password of the brokers' account in its file.
+        let is_broker = lock(&self.brokers).account.as_ref() == Some(&change.sender.1);
+        let is_believed = |addr: &str| is_broker || lock(&self.user_versions).is_believed(addr);
         let mut vouchers = lock(&self.brokers).vouchers.clone();
         vouchers.retain(|addr| is_believed(addr));
         let mut answered = false;
         for addr in vouchers {
             match self.ask(&addr, change).await {
-                SignatureVerdict::Allowed => {
-                    self.trust(change);
-                    return Ok(true);
+                SignatureVerdict::Allowed(signer) => {
+                    self.trust(change, signer);
+                    return Ok(Some(signer));
                 }
-                SignatureVerdict::Tolerated => return Ok(false),
+                SignatureVerdict::Tolerated => return Ok(None),
                 SignatureVerdict::Refused(cause) => (answered, refused) = (true, cause),
                 SignatureVerdict::Timeout => {
                     // Others are asked first from now on.
@@ -763,14 +792,14 @@ impl NamesrvAuthorizer {
         };
         if change.is_bound
             && is_believed(addr)
-            && matches!(self.ask(addr, change).await, SignatureVerdict::Allowed)
+            && let SignatureVerdict::Allowed(signer) = self.ask(addr, change).await
         {
-            self.trust(change);
-            return Ok(true);
+            self.trust(change, signer);
+            return Ok(Some(signer));
         }
         let known = lock(&self.brokers).registered.get(&(change.sender.0, addr.clone())).cloned();
-        if known.is_some_and(|known| known == *identity) {
-            Ok(true)
+        if is_broker && known.is_some_and(|known| known == *identity) {
+            Ok(Some(Signer::Brokers))
         } else {
             Err("no known broker confirms the signature".to_owned().into())
         }
@@ -788,7 +817,7 @@ impl NamesrvAuthorizer {
     /// the keys that the broker has now. A broker that lacks the present key is behind, and changes nothing.
     fn is_of_brokers(&self, key: &str, keys: Option<&str>) -> bool {
         let own = self.own_keys();
-        let known = &mut lock(&self.brokers).keys;
+        let TrustedBrokers { keys: known, registered, .. } = &mut *lock(&self.brokers);
         let accepted = if own.is_empty() { &*known } else { &own };
         if !accepted.is_empty() && !accepted.iter().any(|it| it == key) {
             return false;
@@ -797,6 +826,10 @@ impl NamesrvAuthorizer {
         if !own.is_empty() {
             *known = own;
         } else if known.first().is_none_or(|present| of_broker.contains(present)) {
+            // A registration with a dropped password must not be renewed.
+            if known.iter().any(|old| !of_broker.contains(old)) {
+                registered.clear();
+            }
             *known = of_broker;
         }
         true
@@ -850,13 +883,13 @@ impl NamesrvAuthorizer {
         let (signer, is_foreign_peer) = match &*signer {
             "brokers" => (Signer::Brokers, false),
             "administrator" => (Signer::Administrator, false),
-            "owner" => return SignatureVerdict::Allowed,
+            "owner" => return SignatureVerdict::Allowed(Signer::Other),
             "tolerated" => return SignatureVerdict::Tolerated,
             "other" => (Signer::Other, false),
             _ => (Signer::Other, true),
         };
         if may(signer, change.is_from_brokers) {
-            return SignatureVerdict::Allowed;
+            return SignatureVerdict::Allowed(signer);
         }
         let why = cause.map_or_else(
             || format!("{} is not for this account", change.code.name()),

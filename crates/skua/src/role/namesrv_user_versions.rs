@@ -6,7 +6,6 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 
-use skua_acl::ACCESS_KEY;
 use skua_protocol::Command;
 use skua_protocol::request::USERS_VERSION_FIELD;
 use skua_protocol::service::ConnectionId;
@@ -19,8 +18,6 @@ pub(super) struct UserVersions {
 }
 
 struct VersionReport {
-    /// The user who has signed the report.
-    account: u64,
     addr: u64,
     /// The cluster and the broker name.
     name: u64,
@@ -28,12 +25,11 @@ struct VersionReport {
 }
 
 impl UserVersions {
-    /// Keeps the version in a broker's request. The caller has checked the signature.
+    /// Keeps the version in a broker's request. The caller has checked that the brokers' account has signed it.
     pub(super) fn record(&mut self, connection: ConnectionId, request: &Command) {
         let field = |name| request.fields.get(name).unwrap_or_default();
         let Ok(version) = field(USERS_VERSION_FIELD).parse() else { return };
         let report = VersionReport {
-            account: self.hasher.hash_one(field(ACCESS_KEY)),
             addr: self.hasher.hash_one(field("brokerAddr")),
             name: self.hasher.hash_one((field("clusterName"), field("brokerName"))),
             version,
@@ -47,18 +43,15 @@ impl UserVersions {
         self.reports.remove(&connection);
     }
 
-    /// Whether the broker at `addr` may decide about a signature of `user`. Each broker may do that for
-    /// the brokers' account, because that password is in its file.
-    pub(super) fn is_believed(&self, addr: &str, user: &str) -> bool {
-        let (addr, user) = (self.hasher.hash_one(addr), self.hasher.hash_one(user));
+    /// Whether the broker at `addr` may decide about the signature of a user.
+    pub(super) fn is_believed(&self, addr: &str) -> bool {
+        let addr = self.hasher.hash_one(addr);
         let all = || self.reports.values();
         let is_newest = |own: &VersionReport| {
             all().all(|other| other.name != own.name || other.version <= own.version)
         };
         // Brokers of Skua 0.3.0 report nothing.
-        self.reports.is_empty()
-            || all().any(|report| report.account == user)
-            || all().any(|report| report.addr == addr && is_newest(report))
+        self.reports.is_empty() || all().any(|report| report.addr == addr && is_newest(report))
     }
 }
 
@@ -71,23 +64,18 @@ mod tests {
     #[test]
     fn only_the_newest_users_of_a_name_are_believed() {
         let mut versions = UserVersions::default();
-        assert!(versions.is_believed("old", "ann"));
+        assert!(versions.is_believed("old"));
         let reports = [("new", "a", "9"), ("old", "a", "8"), ("other", "b", "1")];
         for (id, (addr, name, version)) in (0..).zip(reports) {
-            let fields = [
-                ("brokerAddr", addr),
-                ("brokerName", name),
-                (USERS_VERSION_FIELD, version),
-                (ACCESS_KEY, "inner"),
-            ];
+            let fields =
+                [("brokerAddr", addr), ("brokerName", name), (USERS_VERSION_FIELD, version)];
             let fields = fields.into_iter().collect();
             let request = Command::raw_request(RequestCode::QueryDataVersion, fields);
             versions.record(ConnectionId(id), &request);
         }
-        let believed = ["new", "old", "other", "alias"].map(|it| versions.is_believed(it, "ann"));
+        let believed = ["new", "old", "other", "alias"].map(|it| versions.is_believed(it));
         assert_eq!(believed, [true, false, true, false]);
-        assert!(versions.is_believed("old", "inner"));
         versions.closed(ConnectionId(0));
-        assert!(versions.is_believed("old", "ann"));
+        assert!(versions.is_believed("old"));
     }
 }
