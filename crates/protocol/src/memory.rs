@@ -134,6 +134,12 @@ impl MemoryBudget {
         self.part(512 * KIB, 64, 4096)
     }
 
+    /// The most threads for work that blocks. Each keeps about 300 KiB in its stack and in the allocator's
+    /// cache, and steady work keeps all of them alive.
+    pub fn all_blocking_threads(self) -> usize {
+        self.part(4 * MIB, 24, 512)
+    }
+
     /// The most threads that serve connections. Each may make an answer before it is counted.
     pub fn workers(self) -> usize {
         self.part(32 * MIB, 2, 1024)

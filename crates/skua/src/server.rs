@@ -574,7 +574,9 @@ fn run<T>(role: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     files::raise_open_file_limit();
     skua_protocol::blocking::set_block_in_place(crate::runtime::block_in_place);
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    let workers_max = MemoryLimits::get().budget.workers();
+    let budget = MemoryLimits::get().budget;
+    runtime.max_blocking_threads(budget.all_blocking_threads());
+    let workers_max = budget.workers();
     if workers_max < environment::cores() {
         runtime.worker_threads(workers_max);
     }
