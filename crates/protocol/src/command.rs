@@ -90,8 +90,9 @@ impl Command {
     pub fn with_remark(mut self, remark: impl Into<ByteString>) -> Self {
         let mut remark = remark.into();
         if remark.len() > REMARK_LEN_MAX {
-            let start = &remark[..remark.floor_char_boundary(REMARK_LEN_MAX / 2)];
-            let end = &remark[remark.ceil_char_boundary(remark.len() - REMARK_LEN_MAX / 2)..];
+            let (bytes, half) = (remark.as_bytes(), REMARK_LEN_MAX / 2);
+            let [start, end] =
+                [&bytes[..half], &bytes[bytes.len() - half..]].map(String::from_utf8_lossy);
             remark = format!("{start}…{end}").into();
         }
         self.remark = Some(remark);

@@ -375,3 +375,10 @@ fn a_tenant_fills_neither_the_memory_nor_the_log_with_all_tables_together() {
     assert_eq!(lines("INFO topic created or changed"), 1000);
     assert!(lines("INFO changed by request") > 1000, "the audit log is incomplete");
 }
+
+#[test]
+fn the_work_for_a_request_stays_within_the_memory_limit() {
+    let scene = crate::common::scene();
+    let cluster = Cluster::start(&scene, Topology::Single).expect("a broker");
+    cluster.send_expanding_requests().unwrap_or_else(|error| panic!("{error:#}"));
+}

@@ -46,9 +46,15 @@ fn poll(request: &mut MeteredRequestBody<Begun>) -> Poll<Result<(), String>> {
 #[tokio::test]
 async fn requests_wait_for_memory_and_those_that_do_not_end_give_way() {
     let all = connections();
-    let [stranger, other] = [1, 2].map(|last| all.enter(at(last), false).expect("a place"));
+    let [stranger, other, neighbor] =
+        [1, 1, 2].map(|last| all.enter(at(last), false).expect("a place"));
     let mut silent = request(&stranger, 8 << 20);
     assert_eq!(poll(&mut silent), Poll::Ready(Ok(())));
+    assert_eq!(
+        poll(&mut request(&neighbor, 4 << 20)),
+        Poll::Ready(Ok(())),
+        "another client has room"
+    );
     let mut waiting = [(); 3].map(|()| request(&other, 1 << 20));
     assert!(waiting.iter_mut().all(|request| poll(request).is_pending()));
     assert_eq!(poll(&mut request(&other, 100)), Poll::Ready(Ok(())), "short ones pass");
@@ -113,9 +119,14 @@ fn messages_count_while_their_answer_waits_for_the_next_one() {
 #[test]
 fn messages_are_not_read_while_unread_answers_fill_their_pool() {
     let all = connections();
-    let [slow, other] = [1, 2].map(|last| all.enter(at(last), false).expect("a place"));
+    let [slow, other, neighbor] =
+        [1, 1, 2].map(|last| all.enter(at(last), false).expect("a place"));
     let context = &mut Context::from_waker(Waker::noop());
     let answer = UnreadBytes::new(&slow.0, 8 << 20);
+    assert!(
+        neighbor.0.in_turns(pin!(async {})).now_or_never().is_some(),
+        "another client has room"
+    );
     let work = pin!(async {});
     let mut receive = pin!(other.0.in_turns(work));
     assert!(receive.as_mut().poll(context).is_pending());

@@ -402,6 +402,61 @@ impl Cluster {
         admin.delete(&name, &name).map(drop)
     }
 
+    /// `eve` sends requests whose work would need many times their bytes.
+    pub(super) fn send_expanding_requests(&self) -> Result<()> {
+        let mut eve = self.connect("eve")?;
+        eve.create_topic("eve-topic", "")?;
+        eve.create_group("eve-group", json!({}))?;
+        let names = Vec::from_iter((0..800_000).map(|it| format!("{it:x}")));
+        let empty = "\0\0\0\x16".to_owned() + &"\0".repeat(18);
+        let batch = "a=eve-group&b=eve-topic&e=0&f=0&g=1&h=0&m=true";
+        for (code, fields, body, why) in [
+            (
+                RequestCode::GetMaxOffset,
+                format!("topic={}", "x".repeat(300_000)),
+                String::new(),
+                "has a header of",
+            ),
+            (
+                RequestCode::GetMaxOffset,
+                format!("topic={}", "x".repeat(200_000)),
+                String::new(),
+                "",
+            ),
+            (
+                RequestCode::DeleteSubscriptionGroupList,
+                String::new(),
+                json!({ "groupNameList": names }).to_string(),
+                "",
+            ),
+            (RequestCode::SendBatchMessage, batch.to_owned(), empty.repeat(190_000), "split it"),
+        ] {
+            let fields = fields.split('&').filter_map(|field| field.split_once('=')).collect();
+            let remark = eve.call(Command::raw_request(code, fields).with_body(body))?.remark;
+            let remark = remark.context("no refusal")?;
+            ensure!(remark.contains(why) && remark.len() < 20_000, "{remark:.200}");
+            self.check_memory()?;
+        }
+
+        // Each pull waits, and comes in one read with a longer request.
+        let pull = "consumerGroup=eve-group&topic=eve-topic&queueId=0&queueOffset=0&maxMsgNums=1&sysFlag=6&\
+                    subscription=*&suspendTimeoutMillis=60000";
+        let pull = pull.split('&').filter_map(|field| field.split_once('=')).collect();
+        let mut pull = Command::raw_request(RequestCode::PullMessage, pull);
+        let filler = Command::raw_request(RequestCode::GetMaxOffset, <_>::default());
+        let mut bytes = BytesMut::new();
+        eve.credentials.sign(&mut pull);
+        frame::encode(&pull, &mut bytes);
+        let mut filler = filler.with_body(vec![0; 3000]).one_way();
+        eve.credentials.sign(&mut filler);
+        (0..16).for_each(|_| frame::encode(&filler, &mut bytes));
+        for _ in 0..1500 {
+            eve.socket.write_all(&bytes)?;
+            eve.ask(RequestCode::GetMaxOffset, "topic=eve-topic&queueId=0", "")?;
+        }
+        self.check_memory()
+    }
+
     /// `eve` adds entries to each table of the broker, until it refuses them.
     pub(super) fn fill_tables(&self) -> Result<()> {
         let mut eve = self.connect("eve")?;

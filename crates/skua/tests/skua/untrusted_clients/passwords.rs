@@ -108,6 +108,20 @@ fn a_dropped_password_gets_no_message_by_a_waiting_request_or_a_check_of_a_trans
         "new",
     );
     assert_eq!(own.read().code, 0, "a user changes the password that signs the change");
+
+    let heartbeat = r#"{"clientID":"1.1.1.1@own","producerDataSet":[{"groupName":"Own"}]}"#;
+    let heartbeat = request(RequestCode::HeartBeat, &[], heartbeat);
+    own.write(heartbeat.clone(), "third");
+    assert_eq!(own.read().code, 0);
+    alter(r#"{"userStatus":"disable"}"#);
+    let fields =
+        [("a", "P"), ("b", "DefaultCluster_REPLY_TOPIC"), ("c", "TBW102"), ("d", "1"), ("e", "0")];
+    let more =
+        [("f", "0"), ("g", &*born), ("h", "0"), ("i", "REPLY_TO_CLIENT\u{1}1.1.1.1@own\u{2}")];
+    let reply = request(RequestCode::SendReplyMessageV2, &[&fields[..], &more].concat(), "secret");
+    assert_ne!(code(port, &signed(reply, "admin")), 0);
+    own.write(heartbeat, "third");
+    assert!(own.read().is_response(), "a disabled user got a reply");
 }
 
 #[test]
@@ -156,6 +170,22 @@ fn a_name_server_does_not_believe_a_replica_that_has_missed_a_change_of_users() 
     let wipe = request(RequestCode::WipeWritePermOfBroker, &[("brokerName", "none")], "");
     wait("the slave's registration", || security().1.contains(&format!("127.0.0.1:{slave} ")));
     assert!(is_served(namesrv, &signed(wipe.clone(), "ann")));
+    // Only the brokers' account can report a version, and the audit log has the registrations of others.
+    let forged = [
+        ("clusterName", "DefaultCluster"),
+        ("brokerName", "b"),
+        ("brokerAddr", "127.0.0.1:1"),
+        ("brokerId", "7"),
+        ("haServerAddr", ""),
+        ("usersVersion", "9223372036854775807"),
+    ];
+    let mut thief = Connection::open(namesrv);
+    thief.write(request(RequestCode::RegisterBroker, &forged, ""), "ann-pw");
+    assert_eq!(thief.read().code, 0);
+    thief.write(request(RequestCode::UnregisterBroker, &forged, ""), "ann-pw");
+    assert_eq!(thief.read().code, 0);
+    let audit = std::fs::read_to_string(format!("{home}/n/audit-{namesrv}/changes.log"));
+    assert!(audit.expect("a file").contains("b at 127.0.0.1:1"));
     assert!(is_served(master, &of_ann(RequestCode::AuthUpdateUser, r#"{"password":"new"}"#)));
     wait("the refusal", || !is_served(namesrv, &signed(wipe.clone(), "ann")));
     assert!(is_served(slave, &by_ann), "the slave has not missed the change");
