@@ -1,13 +1,18 @@
 //! The arguments of `skua bench`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Parser, Subcommand, ValueEnum};
-use skua_cluster::client::{RawClient, split_addresses};
+use skua_acl::Credentials;
+use skua_cluster::client::{RawClient, connect_with, split_addresses};
 use skua_protocol::command::HeaderCodec;
+use skua_remoting::tls::{ClientTls, ClientTlsOptions, TlsError};
+use skua_remoting::{ClientOptions, RpcHook};
 
+use crate::connection::Connection;
 use crate::numbers::parse_seconds;
-use crate::{RunLength, installation, store};
+use crate::{BenchError, RunLength, installation, store};
 
 /// Measure a server, or the store on a disk.
 #[derive(Debug, Parser)]
@@ -131,6 +136,15 @@ pub struct CommonArgs {
     /// Longest wait for an answer, in seconds.
     #[arg(long, default_value_t = 10.0, value_parser = parse_seconds)]
     pub timeout: f64,
+    /// Connect by TLS. The certificates of the servers are not checked.
+    #[arg(long, conflicts_with = "grpc")]
+    pub tls: bool,
+    /// The user that signs each request. Calls by gRPC are not signed.
+    #[arg(long, env = "SKUA_ACCESS_KEY", requires = "secret_key")]
+    pub access_key: Option<String>,
+    /// The user's password. Prefer the variable, because others can read a command line.
+    #[arg(long, env = "SKUA_SECRET_KEY", hide_env_values = true)]
+    pub secret_key: Option<String>,
     /// Process whose CPU time is reported, including the warm-up; may be given several times.
     #[arg(long = "cpu-of", value_name = "PID")]
     pub cpu_of: Vec<u32>,
@@ -231,8 +245,24 @@ impl CommonArgs {
         crate::seconds(self.timeout)
     }
 
-    pub(crate) fn cluster(&self) -> RawClient {
-        RawClient::new(split_addresses(&self.namesrv), self.timeout())
+    fn client_tls(&self) -> Result<Option<Arc<ClientTls>>, TlsError> {
+        self.tls.then(|| ClientTls::new(ClientTlsOptions::default())).transpose()
+    }
+
+    fn account(&self) -> Option<Credentials> {
+        Some(Credentials::new(self.access_key.as_ref()?, self.secret_key.as_ref()?))
+    }
+
+    /// The client that finds and creates topics.
+    pub(crate) fn cluster(&self) -> Result<RawClient, TlsError> {
+        let hook = self.account().map(|it| RpcHook(Arc::new(move |request, _| it.sign(request))));
+        connect_with(ClientOptions { hook, tls: self.client_tls()?, ..ClientOptions::default() });
+        Ok(RawClient::new(split_addresses(&self.namesrv), self.timeout()))
+    }
+
+    /// Opens a connection for the load.
+    pub(crate) async fn connect(&self, addr: &str) -> Result<Connection, BenchError> {
+        Ok(Connection::open_with(addr, self.timeout(), self.client_tls()?, self.account()).await?)
     }
 }
 

@@ -4,10 +4,10 @@ use serde::Serialize;
 use skua_protocol::body::{ConsumerData, HeartbeatData, ProducerData, SubscriptionData};
 use skua_protocol::header::ExtFields;
 use skua_protocol::{Command, RequestCode, ResponseCode, frame, json};
-use tokio::net::TcpStream;
 
 use crate::args::ConnectArgs;
 use crate::connection::{Connection, ConnectionError};
+use crate::socket::Socket;
 
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(crate) struct ConnectReport {
@@ -20,7 +20,7 @@ pub(crate) struct ConnectReport {
 /// Opens the connections one after another. They stay open until the result is dropped.
 pub(crate) async fn run(
     args: &ConnectArgs,
-) -> Result<(ConnectReport, Vec<TcpStream>), ConnectionError> {
+) -> Result<(ConnectReport, Vec<Socket>), ConnectionError> {
     let mut streams = Vec::with_capacity(args.count as usize);
     let mut refused = 0;
     for number in 0..args.count {

@@ -13,7 +13,6 @@ use skua_protocol::request::{PULL_SUBSCRIPTION, PULL_SUSPEND, PullMessage};
 use skua_protocol::{Command, RequestCode, ResponseCode};
 
 use crate::args::ConsumeArgs;
-use crate::connection::Connection;
 use crate::drive::{self, ConnectionWorkload, JobStep, Workload};
 use crate::frames::{RequestTemplate, ResponseFrame, digits};
 use crate::report::{BenchReport, RunCounters};
@@ -40,7 +39,7 @@ pub(crate) async fn run(
     target: &TargetTopic,
 ) -> Result<BenchReport, BenchError> {
     let common = &args.common;
-    let cluster = common.cluster();
+    let cluster = common.cluster()?;
     let consumer = Consumer::new(&cluster, &target.topic, "*");
     let from = if args.follow { StartPosition::End } else { StartPosition::Beginning };
     let offsets = stream::iter(&target.queues).map(|queue| consumer.start(queue, from));
@@ -70,7 +69,7 @@ pub(crate) async fn run(
     for (index, idle) in idle.into_iter().enumerate() {
         let slots = in_flight.div_ceil(connections).min(idle.len());
         let addr = &target.brokers[index % brokers];
-        let connection = Connection::open(addr, common.timeout()).await?;
+        let connection = common.connect(addr).await?;
         let busy = (0..slots).map(|_| None).collect();
         shares.push(ConnectionWorkload {
             connection,

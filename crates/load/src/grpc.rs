@@ -334,7 +334,7 @@ pub(crate) async fn produce(endpoint: &str, args: &ProduceArgs) -> Result<BenchR
 
 /// Creates a group that starts at the first message, which a gRPC client cannot ask for.
 async fn new_group(common: &CommonArgs, target: &TargetTopic) -> Result<String, BenchError> {
-    let (cluster, name) = (common.cluster(), format!("skua_bench_grpc_{}", timestamp::now()));
+    let (cluster, name) = (common.cluster()?, format!("skua_bench_grpc_{}", timestamp::now()));
     let config = SubscriptionGroupConfig { group_name: name.clone(), ..Default::default() };
     for addr in &target.brokers {
         let create = UpdateAndCreateSubscriptionGroup {};

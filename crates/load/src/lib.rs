@@ -21,6 +21,7 @@ mod pop;
 mod produce;
 mod report;
 mod schedule;
+mod socket;
 mod store;
 mod target;
 mod timestamp;
@@ -62,6 +63,8 @@ enum BenchError {
     Template(#[from] frames::TemplateError),
     #[error("a client failed: {0}")]
     Client(#[from] std::io::Error),
+    #[error("cannot use TLS: {0}")]
+    Tls(#[from] skua_remoting::tls::TlsError),
     #[error("gRPC: {0}")]
     Grpc(String),
     #[error("cannot encode a batch: {0}")]
@@ -161,7 +164,7 @@ async fn measure_produce(args: &ProduceArgs) -> Result<BenchReport, BenchError> 
         1 => vec![topic.clone()],
         several => (0..several).map(|number| format!("{topic}{number}")).collect(),
     };
-    let (cluster, broker) = (args.common.cluster(), broker.as_deref());
+    let (cluster, broker) = (args.common.cluster()?, broker.as_deref());
     let targets =
         TargetTopic::find_all(&cluster, &topics, broker, *queues, route::writable).await?;
     match &args.grpc {
@@ -172,7 +175,7 @@ async fn measure_produce(args: &ProduceArgs) -> Result<BenchReport, BenchError> 
 
 async fn measure_consume(args: &ConsumeArgs) -> Result<BenchReport, BenchError> {
     let CommonArgs { topic, broker, queues, .. } = &args.common;
-    let (cluster, broker) = (args.common.cluster(), broker.as_deref());
+    let (cluster, broker) = (args.common.cluster()?, broker.as_deref());
     let topics = std::slice::from_ref(topic);
     let target =
         TargetTopic::find_all(&cluster, topics, broker, *queues, route::readable).await?.remove(0);

@@ -11,7 +11,6 @@ use skua_protocol::request::{AckMessage, PopMessage};
 use skua_protocol::{Command, RequestCode, ResponseCode, frame};
 
 use crate::args::ConsumeArgs;
-use crate::connection::Connection;
 use crate::drive::{self, ConnectionWorkload, JobStep, Workload};
 use crate::frames::{OPAQUE_BASE, RequestTemplate, ResponseFrame, digits};
 use crate::report::{BenchReport, RunCounters};
@@ -49,7 +48,7 @@ pub(crate) async fn run(
             empty: 0,
             no_ack: args.no_ack,
         };
-        let connection = Connection::open(addr, common.timeout()).await?;
+        let connection = common.connect(addr).await?;
         shares.push(ConnectionWorkload { connection, jobs, slots });
     }
     Ok(drive::run(shares, &common.pace(), None, "pop", target.topic.clone()).await?.0)

@@ -11,7 +11,6 @@ use skua_protocol::request::{EndTransaction, TRANSACTION_COMMIT};
 use skua_protocol::{Command, RequestCode, ResponseCode};
 
 use crate::args::ProduceArgs;
-use crate::connection::Connection;
 use crate::drive::{self, ConnectionWorkload, JobStep, Workload};
 use crate::frames::{RequestTemplate, ResponseFrame, digits, hex};
 use crate::message::{BORN_TIME_PLACEHOLDER, is_stored, payload};
@@ -65,7 +64,7 @@ pub(crate) async fn run(
             commit: args.transaction.then(|| commit(args)).transpose()?,
             committing: vec![false; slots],
         };
-        let connection = Connection::open(addr, common.timeout()).await?;
+        let connection = common.connect(addr).await?;
         shares.push(ConnectionWorkload { connection, jobs, slots });
     }
     let topic = match targets {
