@@ -160,6 +160,9 @@ pub struct ProduceArgs {
     /// Bytes of each message.
     #[arg(short, long, default_value_t = 1024, value_parser = clap::value_parser!(u32).range(1..=4 * 1024 * 1024))]
     pub size: u32,
+    /// Different bodies that each connection sends in turn, so that a bucket cannot compress them away.
+    #[arg(long, default_value_t = 1, conflicts_with = "grpc", value_parser = clap::value_parser!(u32).range(1..=1024))]
+    pub bodies: u32,
     /// The tag of each message.
     #[arg(long)]
     pub tag: Option<String>,

@@ -13,7 +13,7 @@ use skua_protocol::{Command, RequestCode, ResponseCode};
 use crate::args::ProduceArgs;
 use crate::drive::{self, ConnectionWorkload, JobStep, Workload};
 use crate::frames::{RequestTemplate, ResponseFrame, digits, hex};
-use crate::message::{BORN_TIME_PLACEHOLDER, is_stored, payload};
+use crate::message::{BORN_TIME_PLACEHOLDER, is_stored, nth_payload};
 use crate::report::{BenchReport, RunCounters};
 use crate::target::TargetTopic;
 use crate::{BenchError, timestamp};
@@ -35,20 +35,24 @@ pub(crate) async fn run(
     targets: &[TargetTopic],
 ) -> Result<BenchReport, BenchError> {
     let common = &args.common;
-    let body = payload(args.size as usize);
     let brokers: BTreeSet<&String> = targets.iter().flat_map(|target| &target.brokers).collect();
     let brokers: Vec<&String> = brokers.into_iter().collect();
     let mut shares = Vec::new();
     for (index, slots) in common.slots().enumerate() {
         let addr = brokers[index % brokers.len()];
+        let body = |nth| nth_payload(args.size as usize, index as u32 * args.bodies + nth);
+        let bodies: Vec<_> = (0..args.bodies).map(body).collect();
         let queues = targets
             .iter()
             .flat_map(|target| target.queues.iter().map(|queue| (&target.topic, queue)))
-            .filter(|(_, queue)| &queue.addr == addr)
-            .map(|(topic, queue)| {
-                let plain = (args.one_in > 1).then(|| send(args, topic, queue, &body, false));
+            .filter(|(_, queue)| &queue.addr == addr);
+        let queues = bodies
+            .iter()
+            .flat_map(|body| queues.clone().map(move |(topic, queue)| (topic, queue, body)))
+            .map(|(topic, queue, body)| {
+                let plain = (args.one_in > 1).then(|| send(args, topic, queue, body, false));
                 Ok(QueueRequests {
-                    marked: send(args, topic, queue, &body, true)?,
+                    marked: send(args, topic, queue, body, true)?,
                     plain: plain.transpose()?,
                 })
             })
@@ -158,7 +162,7 @@ fn commit(args: &ProduceArgs) -> Result<RequestTemplate, BenchError> {
     Ok(RequestTemplate::new(request, &OFFSET_PLACEHOLDERS)?)
 }
 
-/// The requests for one queue.
+/// The requests for one queue and one body.
 struct QueueRequests {
     marked: RequestTemplate,
     /// Without tag and properties, if not all messages have them.
