@@ -29,7 +29,8 @@ pub(crate) struct Args {
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(0..=600))]
     pub warm_up: u32,
     /// Longest warm-up of a Java server in seconds. It ends earlier when the rate stops rising.
-    #[arg(long, default_value_t = 180, value_parser = clap::value_parser!(u32).range(1..=600))]
+    /// With --peers the default is 60.
+    #[arg(long, default_value_t = 180, default_value_if("peers", "true", "60"), value_parser = clap::value_parser!(u32).range(1..=600))]
     pub java_warm_up: u32,
     /// MiB of memory to fill and free before each run that writes as fast as possible, so that no
     /// server waits for the host of a virtual machine.
@@ -38,7 +39,7 @@ pub(crate) struct Args {
     /// Only workloads, or steps of --large, whose name contains one of these.
     #[arg(long)]
     pub only: Vec<String>,
-    /// Without the Java servers.
+    /// Without the Java servers, which include Kafka.
     #[arg(long)]
     pub without_java: bool,
     /// Run each of Skua's workloads once more under `perf`, and write where its time goes into the
@@ -61,6 +62,10 @@ pub(crate) struct Args {
     /// limits. Run it as root, in the root of the repository.
     #[arg(long, conflicts_with_all = ["gate", "large", "list", "readme", "store"])]
     pub object_store: bool,
+    /// Compare Skua with NATS JetStream and Kafka, and measure a group with everything on and with
+    /// a sick member. Writes `peers.md` and `peers.json`.
+    #[arg(long, conflicts_with_all = ["gate", "large", "list", "readme", "store", "object_store", "profile", "resume", "from"])]
+    pub peers: bool,
     /// With --store: most MiB that one measurement writes. The log for the starts has a quarter of
     /// that.
     #[arg(long, default_value_t = 2048, value_parser = clap::value_parser!(u64).range(64..))]
@@ -121,9 +126,10 @@ impl Args {
         self.only.is_empty() || self.only.iter().any(|text| name.contains(text.as_str()))
     }
 
-    /// Java does not run with slow links, because these workloads compare the modes of Skua.
+    /// Java does not run with slow links, because these workloads compare the modes of Skua. Its
+    /// Raft groups (DLedger) have no synchronous flush.
     pub(crate) fn wants_java(&self, setup: Setup) -> bool {
-        !self.without_java && setup.link() == Link::Fast
+        !self.without_java && setup.link() == Link::Fast && !matches!(setup, Setup::SyncRaft(_))
     }
 
     pub(crate) fn results(&self) -> PathBuf {

@@ -13,6 +13,7 @@ mod machine;
 mod measure;
 mod metrics;
 mod numbers;
+mod peers;
 mod picture;
 mod plan;
 mod profile;
@@ -80,6 +81,9 @@ fn run(args: &Args) -> io::Result<ExitCode> {
     }
     if args.large {
         return large::run(args);
+    }
+    if args.peers {
+        return peers::run(args);
     }
     if args.object_store {
         // The tests with real object stores have the server and the slow gateway.

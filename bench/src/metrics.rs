@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 use skua_interop::Kind;
 
 use crate::machine::Machine;
+use crate::warm_up::WarmUp;
+use crate::workload::Setup;
 
 /// Names of figures that are measured once, at the start of a server.
 pub(crate) const IDLE_MEMORY: &str = "memory without files, idle";
@@ -21,9 +23,12 @@ pub(crate) enum Competitor {
     Floor,
     Java,
     Skua,
+    Nats,
+    Kafka,
 }
 
 impl Competitor {
+    /// The servers that the load generator of Skua can call.
     pub(crate) const ALL: [Self; 3] = [Self::Floor, Self::Java, Self::Skua];
 
     pub(crate) fn name(self) -> &'static str {
@@ -31,6 +36,8 @@ impl Competitor {
             Self::Floor => "floor",
             Self::Java => "Java",
             Self::Skua => "Skua",
+            Self::Nats => "NATS",
+            Self::Kafka => "Kafka",
         }
     }
 
@@ -97,6 +104,9 @@ pub(crate) struct Metrics {
     pub once: Vec<StartupMetric>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failed: Vec<Failure>,
+    /// A line for the warm-up of each setup on a JVM.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warm_ups: Vec<String>,
 }
 
 /// A workload of a server, or the start of a setup, that failed.
@@ -150,6 +160,15 @@ impl Metrics {
         self.once.retain(|once| once.name != name || once.competitor != competitor);
         let (name, unit) = (name.to_owned(), unit.to_owned());
         self.once.push(StartupMetric { name, competitor, value, unit });
+    }
+
+    pub(crate) fn add_warm_up(&mut self, setup: Setup, competitor: Competitor, warm_up: &WarmUp) {
+        self.warm_ups.push(format!(
+            "{}, {}: {}",
+            competitor.name(),
+            setup.name(),
+            warm_up.summary()
+        ));
     }
 
     pub(crate) fn fail(&mut self, what: &str, competitor: Option<Competitor>) {

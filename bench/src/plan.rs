@@ -48,6 +48,7 @@ fn takes_part(competitor: Competitor, work: &Workload, args: &Args) -> bool {
         },
         Competitor::Java => args.wants_java(work.setup),
         Competitor::Skua => true,
+        Competitor::Nats | Competitor::Kafka => false,
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use skua_interop::{
-    Broker, Kind, Namesrv, Process, Relay, Scene, Tuning, grpc_of, wait_until, wire,
+    Broker, Kind, Namesrv, Process, Relay, S3Server, Scene, Tuning, grpc_of, wait_until, wire,
 };
 use skua_load::memory;
 use skua_load::usage::status_kib;
@@ -15,13 +15,14 @@ use skua_load::usage::status_kib;
 use crate::args::Args;
 use crate::generator::{self, SendOptions};
 use crate::metrics::{Competitor, IDLE_MEMORY, Metrics, Run};
+use crate::peers::secured;
 use crate::profile;
 use crate::setup::{BrokerLauncher, JAVA_OPTIONS, JAVA_OPTIONS_OF_NAMESRV, Preset, READY_TIMEOUT};
 use crate::warm_up::WarmUp;
 use crate::workload::{Setup, Workload};
 
 /// A Raft group that was frozen may elect another master, so it gets this time to settle.
-const ELECTION_WAIT: Duration = Duration::from_millis(1500);
+pub(crate) const ELECTION_WAIT: Duration = Duration::from_millis(1500);
 const RESIDENT: &str = "VmRSS:";
 const ANONYMOUS: &str = "RssAnon:";
 
@@ -39,7 +40,9 @@ pub(crate) struct Cluster {
     pub brokers: Vec<Broker>,
     /// Messages a second that the broker accepts while a consumer gets them all, once measured.
     pub capacity: Option<f64>,
-    _relays: Vec<Relay>,
+    pub relays: Vec<Relay>,
+    /// Its CPU time does not count as that of the servers.
+    bucket: Option<S3Server>,
     _scene: Scene,
 }
 
@@ -77,13 +80,18 @@ impl Drop for Cluster {
 
 impl Servers {
     pub(crate) fn start(setup: Setup, args: &Args, metrics: &mut Metrics) -> Self {
-        let kinds: &[Kind] =
-            if !args.wants_java(setup) { &[Kind::Skua] } else { &[Kind::Java, Kind::Skua] };
+        Self::start_with(args.wants_java(setup), setup, args, metrics)
+    }
+
+    pub(crate) fn start_with(java: bool, setup: Setup, args: &Args, metrics: &mut Metrics) -> Self {
+        let kinds: &[Kind] = if java { &[Kind::Java, Kind::Skua] } else { &[Kind::Skua] };
         let mut groups: Vec<Cluster> = Vec::new();
         for kind in kinds {
             eprintln!("{}: {kind:?} starts", setup.name());
             let group = Cluster::start(*kind, setup, None, metrics);
-            group.warm_up(args.java_warm_up);
+            if let Some(warm_up) = group.warm_up(args.java_warm_up) {
+                metrics.add_warm_up(setup, Competitor::Java, &warm_up);
+            }
             group.freeze();
             groups.push(group);
         }
@@ -135,7 +143,7 @@ impl Servers {
 }
 
 /// Fills and frees memory before a workload that writes as fast as possible (`--touch`).
-fn touch(work: &Workload, args: &Args) {
+pub(crate) fn touch(work: &Workload, args: &Args) {
     if work.load.fills_memory() {
         memory::touch(&args.servers_dir(), args.touch.into()).expect("space on the disk");
     }
@@ -153,18 +161,26 @@ impl Cluster {
             Setup::NameServer => Some(JAVA_OPTIONS),
             _ => preset.as_ref().map(|_| JAVA_OPTIONS_OF_NAMESRV),
         };
-        let tuning = Tuning { java_options, ..Tuning::default() };
+        let has_everything = setup.has_everything();
+        let settings = has_everything.then_some(secured::NAMESRV_SETTING).into_iter().collect();
+        let tuning = Tuning { settings, java_options };
         let namesrv = Namesrv::start_tuned(&scene, kind, &tuning);
+        let bucket = has_everything.then(|| S3Server::start(&scene, "https"));
         let mut launcher = BrokerLauncher {
             scene: &scene,
             kind,
             namesrv: &namesrv.addr,
             preset,
             relays: Vec::new(),
+            bucket: bucket.as_ref(),
         };
         let brokers = launcher.start(setup, metrics);
-        let _relays = launcher.relays;
-        let group = Self { kind, setup, namesrv, brokers, capacity: None, _relays, _scene: scene };
+        let relays = launcher.relays;
+        let group =
+            Self { kind, setup, namesrv, brokers, capacity: None, relays, bucket, _scene: scene };
+        if has_everything {
+            secured::add_user(&group.namesrv.addr);
+        }
         group.wait_ready();
         if setup == Setup::Plain {
             let competitor = Competitor::of(kind);
@@ -176,14 +192,15 @@ impl Cluster {
     }
 
     /// Loads a Java server until its rate stops rising, but at most for `seconds_max`.
-    pub(crate) fn warm_up(&self, seconds_max: u32) {
+    pub(crate) fn warm_up(&self, seconds_max: u32) -> Option<WarmUp> {
         if self.kind != Kind::Java || self.setup == Setup::Fresh {
-            return;
+            return None;
         }
         let mut pace = vec!["--duration", "4", "--warm-up", "0"];
         let grpc = (self.setup == Setup::Grpc).then(|| self.by_grpc());
         pace.extend(grpc.as_deref());
-        WarmUp::run(&self.pids(), Duration::from_secs(seconds_max.into()), || match self.setup {
+        let limit = Duration::from_secs(seconds_max.into());
+        let warm_up = WarmUp::run(&self.pids(), limit, || match self.setup {
             Setup::NameServer => self.sample_route_rate(),
             _ => {
                 generator::run_of(&self.produce("warm-up", SendOptions::plain(64), &pace))
@@ -193,6 +210,7 @@ impl Cluster {
         if matches!(self.setup, Setup::Plain | Setup::Cold) {
             self.consume("warm-up", 8, &["--count", "1000000", "--warm-up", "0"]);
         }
+        Some(warm_up)
     }
 
     fn processes(&self) -> impl Iterator<Item = &Process> {
@@ -205,13 +223,15 @@ impl Cluster {
 
     pub(crate) fn freeze(&self) {
         self.processes().for_each(Process::freeze);
+        self.bucket.iter().for_each(|bucket| bucket.process.freeze());
     }
 
     /// Continues the servers and waits until they have found each other again.
     pub(crate) fn thaw(&self) {
+        self.bucket.iter().for_each(|bucket| bucket.process.thaw());
         self.processes().for_each(Process::thaw);
         self.wait_ready();
-        if matches!(self.setup, Setup::Raft(_)) {
+        if self.setup.is_raft() {
             thread::sleep(ELECTION_WAIT);
             self.wait_ready();
         }
@@ -232,16 +252,29 @@ impl Cluster {
         // Java writes numbers as bare keys.
         let leads = |broker: &&Broker| {
             let [bare, quoted] = ["0", "\"0\""].map(|id| format!("{id}:\"{}\"", broker.addr));
-            (list.contains(&bare) || list.contains(&quoted)) && wire::send(&broker.addr, "first")
+            (list.contains(&bare) || list.contains(&quoted)) && self.accepts(broker)
         };
         let runs = |broker: &&Broker| frozen.is_none_or(|frozen| frozen.addr != broker.addr);
         self.brokers.iter().filter(runs).find(leads)
     }
 
-    /// Options of `skua bench`: the name server, and the processes whose CPU time it reports.
+    fn accepts(&self, broker: &Broker) -> bool {
+        if self.setup.has_everything() {
+            secured::send(&broker.addr)
+        } else {
+            wire::send(&broker.addr, "first")
+        }
+    }
+
+    /// Options of `skua bench`: the name server, the account, and the processes whose CPU time it
+    /// reports.
     fn target(&self) -> Vec<String> {
-        let name_server = ["-n".to_owned(), self.namesrv.addr.clone()];
-        [&name_server[..], &generator::cpu_of(&self.pids())].concat()
+        let mut target = vec!["-n".to_owned(), self.namesrv.addr.clone()];
+        target.extend(generator::cpu_of(&self.pids()));
+        if self.setup.has_everything() {
+            target.extend(secured::client_options());
+        }
+        target
     }
 
     /// The option of `skua bench` for load by gRPC.

@@ -6,10 +6,13 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use skua_interop::{Broker, Kind, Relay, Scene, Tuning, free_port, grpc_of, wait_until, wire};
+use skua_interop::{
+    Broker, Host, Kind, Relay, S3Server, Scene, Tuning, free_port, grpc_of, wait_until, wire,
+};
 
 use crate::metrics::{Competitor, Metrics, STARTUP_TIME};
-use crate::workload::{Link, Setup};
+use crate::peers::{secured, sick};
+use crate::workload::{Extras, Link, Setup};
 
 /// Longest wait for servers to be ready.
 pub(crate) const READY_TIMEOUT: Duration = Duration::from_secs(300);
@@ -17,8 +20,9 @@ pub(crate) const JAVA_OPTIONS: &str = "-server -Xms4g -Xmx4g -XX:+UseG1GC -XX:G1
 /// A name server that knows tens of thousands of topics.
 pub(crate) const JAVA_OPTIONS_OF_NAMESRV: &str = "-server -Xmx1g -XX:+UseG1GC";
 /// Three brokers with few topics on one machine.
-const JAVA_OPTIONS_OF_THREE: &str = "-server -Xms2g -Xmx2g -XX:+UseG1GC -XX:G1HeapRegionSize=16m";
-const RAFT_NODES: usize = 3;
+pub(crate) const JAVA_OPTIONS_OF_THREE: &str =
+    "-server -Xms2g -Xmx2g -XX:+UseG1GC -XX:G1HeapRegionSize=16m";
+pub(crate) const RAFT_NODES: usize = 3;
 const RAFT_GROUP: &str = "raft";
 const SLOW_LINK: Duration = Duration::from_millis(2);
 
@@ -34,13 +38,15 @@ pub(crate) struct BrokerLauncher<'a> {
     pub kind: Kind,
     pub namesrv: &'a str,
     pub preset: Option<Preset<'a>>,
-    /// The slow links between the brokers.
+    /// The links between the brokers that are slow, or can be made slow.
     pub relays: Vec<Relay>,
+    pub bucket: Option<&'a S3Server>,
 }
 
 impl BrokerLauncher<'_> {
     fn broker(
         &self,
+        setup: Setup,
         folder: &str,
         mut settings: Vec<&'static str>,
         mut java: &'static str,
@@ -52,18 +58,24 @@ impl BrokerLauncher<'_> {
             java = kept(format!("{java} -Dinterop.level=WARN"));
         }
         let tuning = Tuning { settings, java_options: Some(java) };
-        Broker::start_tuned(self.scene, self.kind, folder, self.namesrv, tuning)
+        let host = match setup {
+            Setup::SyncRaft(Extras::Faults) => sick::host(&self.scene.folder(folder)),
+            _ => Host::default(),
+        };
+        Broker::start_at(self.scene, self.kind, folder, self.namesrv, tuning, host)
     }
 
     /// Returns the address at which other brokers reach `port` of a broker.
-    fn address(&mut self, port: u16, link: Link) -> SocketAddr {
+    fn address(&mut self, port: u16, setup: Setup) -> SocketAddr {
         let direct = SocketAddr::from(([127, 0, 0, 1], port));
-        if link == Link::Fast {
+        if !setup.has_relays() {
             return direct;
         }
         // The port stays, because a member of a Raft group listens on the port that the others call.
         let relay = Relay::start_at(([127, 0, 0, 2], port).into(), direct);
-        relay.delay(SLOW_LINK);
+        if setup.link() == Link::Slow {
+            relay.delay(SLOW_LINK);
+        }
         let addr = relay.addr;
         self.relays.push(relay);
         addr
@@ -71,7 +83,7 @@ impl BrokerLauncher<'_> {
 
     pub(crate) fn start(&mut self, setup: Setup, metrics: &mut Metrics) -> Vec<Broker> {
         match setup {
-            Setup::Raft(_) => self.raft(setup),
+            Setup::Raft(_) | Setup::SyncRaft(_) => self.raft(setup),
             Setup::NameServer => Vec::new(),
             Setup::AsyncReplication(_) | Setup::DoubleWrite(_) => self.pair(setup),
             _ => vec![self.single(setup, metrics)],
@@ -80,14 +92,11 @@ impl BrokerLauncher<'_> {
 
     fn single(&self, setup: Setup, metrics: &mut Metrics) -> Broker {
         let mut settings = common(setup);
-        if setup == Setup::SyncFlush {
-            settings.push("flushDiskType=SYNC_FLUSH");
-        }
         if setup == Setup::Grpc && self.kind == Kind::Java {
             settings.push("proxyMode=LOCAL");
         }
         let started = Instant::now();
-        let mut broker = self.broker("broker-a", settings, JAVA_OPTIONS);
+        let mut broker = self.broker(setup, "broker-a", settings, JAVA_OPTIONS);
         if setup == Setup::Plain {
             let ms = first_acknowledgement(&broker.addr, "first", started).as_secs_f64() * 1e3;
             let competitor = Competitor::of(self.kind);
@@ -113,15 +122,15 @@ impl BrokerLauncher<'_> {
             (Setup::DoubleWrite(_), Kind::Skua) => settings.push("brokerRole=SYNC_MASTER"),
             _ => {}
         }
-        let mut master = self.broker("broker-a", settings.clone(), JAVA_OPTIONS);
+        let mut master = self.broker(setup, "broker-a", settings.clone(), JAVA_OPTIONS);
         master.wait_registered();
         settings.retain(|setting| !setting.contains("Replicas"));
         settings.extend(["brokerRole=SLAVE", "brokerId=1", "brokerName=broker-a"]);
         if setup.link() == Link::Slow {
             let port = master.addr.parse::<SocketAddr>().expect("ip:port").port() + 1;
-            settings.push(kept(format!("haMasterAddress={}", self.address(port, Link::Slow))));
+            settings.push(kept(format!("haMasterAddress={}", self.address(port, setup))));
         }
-        let mut slave = self.broker("slave", settings, JAVA_OPTIONS);
+        let mut slave = self.broker(setup, "slave", settings, JAVA_OPTIONS);
         slave.wait_registered();
         // The first sends must not wait for the slave to connect.
         wait_until("the slave with its master's log", READY_TIMEOUT, || {
@@ -135,7 +144,7 @@ impl BrokerLauncher<'_> {
     /// Three nodes that elect their master (`enableDLegerCommitLog`).
     fn raft(&mut self, setup: Setup) -> Vec<Broker> {
         let peers: Vec<String> = (0..RAFT_NODES)
-            .map(|nth| format!("n{nth}-{}", self.address(free_port(), setup.link())))
+            .map(|nth| format!("n{nth}-{}", self.address(free_port(), setup)))
             .collect();
         let peers = kept(format!("dLegerPeers={}", peers.join(";")));
         // Each member has all tables of a preset, so it needs the heap of a single broker.
@@ -150,7 +159,8 @@ impl BrokerLauncher<'_> {
                     peers,
                     kept(format!("dLegerSelfId=n{nth}")),
                 ]);
-                self.broker(&format!("node-{nth}"), settings, options)
+                settings.extend(self.bucket.map(secured::settings));
+                self.broker(setup, &format!("node-{nth}"), settings, options)
             })
             .collect();
         for broker in &mut brokers {
@@ -173,7 +183,10 @@ fn common(setup: Setup) -> Vec<&'static str> {
         "brokerIP2=127.0.0.1",
         "enablePropertyFilter=true",
     ];
-    if setup.link() == Link::Slow {
+    if setup.syncs() {
+        settings.push("flushDiskType=SYNC_FLUSH");
+    }
+    if setup.has_relays() {
         // The relays listen on the same ports of another address.
         settings.push("bindAddress=127.0.0.1");
     }

@@ -19,14 +19,19 @@ pub(crate) fn markdown(metrics: &Metrics) -> String {
     comparison(metrics, &mut text);
     times(metrics, &mut text);
     costs(metrics, &mut text);
+    failures(metrics, &mut text);
+    text
+}
+
+/// Lists the workloads that failed.
+pub(crate) fn failures(metrics: &Metrics, text: &mut String) {
     if !metrics.failed.is_empty() {
-        say(&mut text, "\n## Came to no end\n");
+        say(text, "\n## Came to no end\n");
     }
     for failed in &metrics.failed {
         let by = failed.competitor.map_or_else(String::new, |by| format!(" ({})", by.name()));
-        say(&mut text, &format!("- {}{by}", failed.what));
+        say(text, &format!("- {}{by}", failed.what));
     }
-    text
 }
 
 /// The table of all workloads. The rule is that Skua is behind Java in no row.
@@ -96,19 +101,15 @@ fn bottleneck(limiting: &[&str]) -> String {
 }
 
 fn times(metrics: &Metrics, text: &mut String) {
-    let timed = |row: &Row| row.median(|run| run.p50_ms) > 0.0;
-    let cell = |row: &Row| {
-        let at = |of: fn(&Run) -> f64| precise(row.median(of));
-        [
-            at(|run| run.p50_ms),
-            at(|run| run.p99_ms),
-            at(|run| run.p999_ms),
-            at(|run| run.longest_ms),
-        ]
-        .join(" / ")
-    };
     let title = "\n## Times in milliseconds: p50 / p99 / p99.9 / longest\n";
-    of_each(metrics, text, title, |row| timed(row).then(|| cell(row)));
+    of_each(metrics, text, title, percentiles);
+}
+
+/// The medians of p50, p99, p99.9 and the longest time, or `None` if the row has no times.
+pub(crate) fn percentiles(row: &Row) -> Option<String> {
+    let times: [fn(&Run) -> f64; 4] =
+        [|run| run.p50_ms, |run| run.p99_ms, |run| run.p999_ms, |run| run.longest_ms];
+    (row.median(times[0]) > 0.0).then(|| times.map(|of| precise(row.median(of))).join(" / "))
 }
 
 fn costs(metrics: &Metrics, text: &mut String) {
@@ -176,7 +177,8 @@ pub(crate) fn by_time(work: &str) -> bool {
     work.starts_with("end to end") || work.ends_with("at 10,000/s")
 }
 
-fn figure(row: &Row) -> String {
+/// The median and the range of a row's rate or value, and its refused messages.
+pub(crate) fn figure(row: &Row) -> String {
     let rate = |run: &Run| run.per_second;
     let (least, most) = row.range(rate);
     let mut parts = Vec::new();

@@ -43,7 +43,7 @@ impl WarmUp {
             let (seconds, percent) = (warm_up.seconds, jit_cpu * 100.0);
             eprintln!("  warm-up, {seconds:.0} s: {}, JIT compiler {percent:.0} %", precise(rate));
         }
-        eprintln!("  Java's warm-up: {}", warm_up.summary());
+        eprintln!("  the JVM's warm-up: {}", warm_up.summary());
         warm_up
     }
 

@@ -15,6 +15,8 @@ pub(crate) enum Setup {
     DoubleWrite(Link),
     /// Three nodes that elect their master; a send is answered when two have it.
     Raft(Link),
+    /// The same, but a send is answered when two have it on their disks. Only `--peers` uses it.
+    SyncRaft(Extras),
     /// One broker whose old messages are not in the page cache. It is restarted for each run.
     Cold,
     /// One broker with thousands of topics.
@@ -35,6 +37,16 @@ pub(crate) enum Link {
     Slow,
 }
 
+/// The additions to a Raft group with synchronous flush.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Extras {
+    None,
+    /// TLS, access control and a bucket.
+    Everything,
+    /// The link and the disk of each member can be made slow.
+    Faults,
+}
+
 impl Setup {
     pub(crate) const ALL: [Self; 13] = [
         Self::Plain,
@@ -53,7 +65,25 @@ impl Setup {
     ];
 
     pub(crate) fn replicates(self) -> bool {
-        matches!(self, Self::AsyncReplication(_) | Self::DoubleWrite(_) | Self::Raft(_))
+        self.is_raft() || matches!(self, Self::AsyncReplication(_) | Self::DoubleWrite(_))
+    }
+
+    pub(crate) fn is_raft(self) -> bool {
+        matches!(self, Self::Raft(_) | Self::SyncRaft(_))
+    }
+
+    /// True if a send is answered only when it is on the disk.
+    pub(crate) fn syncs(self) -> bool {
+        matches!(self, Self::SyncFlush | Self::SyncRaft(_))
+    }
+
+    pub(crate) fn has_everything(self) -> bool {
+        self == Self::SyncRaft(Extras::Everything)
+    }
+
+    /// True if the brokers reach each other through relays.
+    pub(crate) fn has_relays(self) -> bool {
+        self.link() == Slow || self == Self::SyncRaft(Extras::Faults)
     }
 
     pub(crate) fn link(self) -> Link {
@@ -73,6 +103,9 @@ impl Setup {
             Self::AsyncReplication(Slow) => "master and slave, asynchronous, 2 ms link",
             Self::DoubleWrite(Slow) => "master and slave, double write, 2 ms link",
             Self::Raft(Slow) => "three nodes by Raft, 2 ms links",
+            Self::SyncRaft(Extras::None) => "three nodes by Raft, synchronous flush",
+            Self::SyncRaft(Extras::Everything) => "three nodes by Raft, everything on",
+            Self::SyncRaft(Extras::Faults) => "three nodes by Raft, with faults",
             Self::Cold => "one broker, old messages on the disk",
             Self::ManyTopics => "one broker, thousands of topics",
             Self::Fresh => "one broker, fresh",
@@ -163,7 +196,7 @@ pub(crate) enum Rate {
     OfCapacity { percent: f64 },
 }
 
-const fn send(
+pub(crate) const fn send(
     setup: Setup,
     name: &'static str,
     size: u32,

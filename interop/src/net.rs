@@ -27,12 +27,14 @@ pub struct Host {
     /// Replaces `/etc/hosts`.
     names: Option<PathBuf>,
     has_broker_ip: bool,
+    /// More environment variables for its processes.
+    variables: Vec<(&'static str, PathBuf)>,
 }
 
 impl Default for Host {
     fn default() -> Self {
         let ip = Ipv4Addr::LOCALHOST;
-        Self { ip, net: None, names: None, has_broker_ip: true }
+        Self { ip, net: None, names: None, has_broker_ip: true, variables: Vec::new() }
     }
 }
 
@@ -62,6 +64,13 @@ impl Host {
         Self { has_broker_ip: false, ..self }
     }
 
+    /// The same host with an environment variable for its processes, such as `LD_PRELOAD`.
+    #[must_use]
+    pub fn with_variable(mut self, name: &'static str, path: &Path) -> Self {
+        self.variables.push((name, path.to_owned()));
+        self
+    }
+
     /// The value of `brokerIP1` for a broker here.
     pub(crate) fn broker_ip(&self) -> Option<Ipv4Addr> {
         self.has_broker_ip.then_some(self.ip)
@@ -88,6 +97,7 @@ impl Host {
     pub fn command(&self, command: &Command) -> Command {
         let mut inside = Command::new(command.get_program());
         copy(command, &mut inside);
+        inside.envs(self.variables.iter().cloned());
         if let Some(names) = &self.names {
             let mut outer = process::command("unshare");
             let script = "mount --bind \"$0\" /etc/hosts && exec \"$@\"";

@@ -9,7 +9,7 @@ use crate::setup::READY_TIMEOUT;
 use crate::workload::Rate;
 
 /// With a fixed rate the clock decides, so this limit is never reached.
-pub(super) const IN_FLIGHT: u32 = 4096;
+pub(crate) const IN_FLIGHT: u32 = 4096;
 /// Sends in flight and connections for the measurement of capacity.
 const CAPACITY_IN_FLIGHT: u32 = 256;
 const CAPACITY_CONNECTIONS: &str = "4";

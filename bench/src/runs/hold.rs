@@ -1,7 +1,7 @@
 //! Workloads about memory and starts: idle connections, the tables of a name server, a start after a
 //! crash.
 
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStderr, ChildStdout, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -25,7 +25,7 @@ const WARM_UP_BROKERS: u32 = 100;
 /// Pause before memory is measured.
 const IDLE_WAIT: Duration = Duration::from_secs(1);
 
-/// A running `skua bench`; it is stopped when this value is dropped.
+/// A running load generator; it is stopped when this value is dropped.
 pub(crate) struct BackgroundLoad {
     child: Child,
     output: BufReader<ChildStdout>,
@@ -61,7 +61,8 @@ impl BackgroundLoad {
         held
     }
 
-    fn started(mut command: Command) -> Self {
+    /// Starts the command without waiting.
+    pub(crate) fn started(mut command: Command) -> Self {
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = command.spawn().expect("the skua binary runs");
         let output = BufReader::new(child.stdout.take().expect("piped"));
@@ -81,12 +82,21 @@ impl BackgroundLoad {
         Some(self.report.take())
     }
 
+    pub(crate) fn id(&self) -> u32 {
+        self.child.id()
+    }
+
+    /// Writes a line to the standard input of the command.
+    pub(crate) fn tell(&mut self, line: &str) {
+        writeln!(self.child.stdin.as_mut().expect("piped"), "{line}").expect("a running generator");
+    }
+
     /// Waits for the next report.
-    fn read(&mut self) {
+    pub(crate) fn read(&mut self) {
         let mut line = String::new();
         self.output.read_line(&mut line).expect("its report");
-        self.report =
-            serde_json::from_str(&line).unwrap_or_else(|e| panic!("`{line}` of skua bench: {e}"));
+        self.report = serde_json::from_str(&line)
+            .unwrap_or_else(|e| panic!("`{line}` of the generator: {e}"));
     }
 }
 

@@ -15,8 +15,9 @@ use crate::floor;
 use crate::generator::{self, QUEUES, SendOptions, cpu_of, pace, run_of, with_cpu};
 use crate::metrics::Run;
 use crate::servers::{Cluster, EchoServer};
-use crate::workload::{Load, Rate, Setup, Workload};
+use crate::workload::{Load, Rate, Workload};
 
+pub(crate) use clock::IN_FLIGHT as FIXED_RATE_IN_FLIGHT;
 pub(crate) use hold::BackgroundLoad;
 
 /// Bytes of each message in a pull's answer in addition to its body.
@@ -27,7 +28,8 @@ impl EchoServer {
     pub(crate) fn run(&self, work: &Workload, args: &Args) -> Option<Run> {
         match work.load {
             // No server that waits for the disk before it answers can be faster.
-            Load::Send { size, in_flight, .. } if work.setup == Setup::SyncFlush => {
+            Load::Send { size, in_flight, batch, .. } if work.setup.syncs() => {
+                let in_flight = in_flight * batch;
                 let bytes = (size + RECORD_OVERHEAD_BYTES) as usize * in_flight as usize;
                 let measured = Duration::from_secs(args.seconds.into());
                 let syncs = floor::write_and_sync(self.scene.path(), bytes, measured);
