@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use skua_protocol::body::{PERM_READ, PERM_WRITE, TopicConfig};
 use skua_protocol::refusals::{RefusalRecorder, RefusedRequest};
-use skua_protocol::service::{BoxFuture, ConnectionId, Peer, PeerError, Service, ServiceOutcome};
+use skua_protocol::service::{
+    BoxFuture, ConnectionId, Peer, PeerError, Prefetch, Service, ServiceOutcome,
+};
 use skua_protocol::{Command, Millis, ResponseCode, json};
 
 use crate::runtime::{GrpcRuntime, finish};
@@ -124,6 +126,11 @@ pub trait BrokerBackend: Send + Sync + 'static {
     /// True if this broker has stopped answering. Calls that can do without it leave it out.
     fn is_silent(&self, _broker: &str) -> bool {
         false
+    }
+
+    /// Calls [`Service::prefetch`] of the broker in this process, if there is one.
+    fn prefetch(&self, _request: &Command) -> Option<Prefetch> {
+        None
     }
 
     /// Calls [`Service::round_ended`] of the broker in this process, if there is one.
@@ -258,6 +265,10 @@ impl BrokerBackend for LocalBroker {
 
     fn is_remote(&self) -> bool {
         (self.is_remote)()
+    }
+
+    fn prefetch(&self, request: &Command) -> Option<Prefetch> {
+        self.service.clone().prefetch(request)
     }
 
     fn round_ended(&self) {

@@ -63,6 +63,15 @@ impl Endpoint {
         for message in &mut messages {
             requests.push(self.request(message, &name, &topic, caller.called_at)?);
         }
+        for (_, request) in &requests {
+            if let Some(prefetch) = self.brokers.prefetch(request) {
+                let work = Box::new(move || {
+                    prefetch();
+                    ServiceOutcome::Reply(Command::success())
+                });
+                GrpcError::check(&self.finish(ServiceOutcome::Blocking(work)).await)?;
+            }
+        }
         // All are stored, in order, before any answer is waited for: one flush does for them.
         let mut started = InlineVec::with_capacity(requests.len());
         // Requests that create the topic or go to another server could overtake each other.

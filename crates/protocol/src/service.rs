@@ -99,8 +99,20 @@ impl ServiceOutcome {
     }
 }
 
+/// See [`Service::prefetch`].
+pub type Prefetch = Box<dyn FnOnce() + Send>;
+
 /// A role of the server: name server or broker.
 pub trait Service: Send + Sync + 'static {
+    /// Returns the reads of the disk that [`serve`](Self::serve) would have to wait for. The caller runs
+    /// them on its pool of blocking threads, and serves this request and the later ones of the
+    /// connection afterwards. So their order stays, and no thread waits for each connection.
+    ///
+    /// Nobody has checked the sender yet, so the work must only fill caches.
+    fn prefetch(self: Arc<Self>, _request: &Command) -> Option<Prefetch> {
+        None
+    }
+
     /// Handles one request. Runs on the connection's task, so it must not block. `now` is the time
     /// of the wall clock. The caller sets the answer's `opaque` and codec.
     fn serve(

@@ -11,7 +11,7 @@ use skua_config::Settings;
 use skua_grpc::{BrokerBackend, Destination};
 use skua_node::Runtime;
 use skua_node::runtime::Task;
-use skua_protocol::service::{ConnectionId, Peer, Service, ServiceOutcome};
+use skua_protocol::service::{ConnectionId, Peer, Prefetch, Service, ServiceOutcome};
 use skua_protocol::{Command, Millis};
 use skua_remoting::ServerCheck;
 
@@ -67,6 +67,10 @@ impl Service for MasterForwarder {
             forwarded::mark(request, peer.remote_addr())
         };
         self.cluster.serve(Destination::Named(&self.name), peer, request, now)
+    }
+
+    fn prefetch(self: Arc<Self>, request: &Command) -> Option<Prefetch> {
+        self.broker.clone().prefetch(request)
     }
 
     fn round_ended(&self) {

@@ -10,6 +10,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use skua_protocol::quota::{QuotaOwner, QuotaUsage, evict, may_take, room};
 use skua_protocol::service::ConnectionId;
 use skua_protocol::sync::lock;
+use skua_protocol::{Command, ResponseCode};
+
+use crate::RemotingMetrics;
 
 /// Called exactly once, whether the job runs or is refused.
 pub(crate) type Job = Box<dyn FnOnce(JobAdmission) + Send>;
@@ -29,6 +32,14 @@ pub(crate) enum JobAdmission {
 pub(crate) struct Overloaded {
     pub waiting: usize,
     pub limit: usize,
+}
+
+impl Overloaded {
+    /// Counts the refusal of a request, and returns its answer.
+    pub(crate) fn refusal(self, metrics: &RemotingMetrics) -> Command {
+        RemotingMetrics::add(&metrics.overloads, 1);
+        Command::error(ResponseCode::SystemBusy, self.to_string())
+    }
 }
 
 pub(crate) struct BlockingPool {

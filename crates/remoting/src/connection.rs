@@ -71,8 +71,7 @@ struct Connection {
     under_way: InFlightRequests,
     /// Requests that may make a long answer when they are polled.
     long_answers: InFlightRequests,
-    /// The next request, if it waits for a turn.
-    deferred: Option<Box<(ResponseContext, Command)>>,
+    deferred: Option<Box<DeferredRequest>>,
     /// Jobs above `TransportLimits::blocking_per_connection_max`.
     blocking_waiting: VecDeque<(ResponseContext, BlockingJob)>,
     blocking_started: usize,
@@ -103,6 +102,13 @@ struct Connection {
 
 // An idle connection costs little more than this.
 const _: () = assert!(size_of::<Connection>() <= 560);
+
+/// The next request, if it waits for a turn or for its prefetch. Later frames wait behind it.
+struct DeferredRequest {
+    ticket: ResponseContext,
+    request: Command,
+    prefetch: Option<oneshot::Receiver<JobAdmission>>,
+}
 
 /// Result of serving the frames in the read buffer.
 enum ServeBufferResult {
@@ -378,13 +384,8 @@ impl Connection {
             }
             self.other_expected = false;
         }
-        if self.deferred.is_some()
-            && self.has_turn(cx)
-            && let Some(deferred) = self.deferred.take()
-        {
-            let (ticket, request) = *deferred;
-            self.memory.release(&ticket);
-            self.serve(ticket, request, wall_now);
+        if let Some(deferred) = self.deferred.take() {
+            self.resume(cx, deferred, wall_now);
         }
         let frame_len_max = self.limits().frame_len_max;
         let half = self.read.buffered_early_answers();
@@ -424,11 +425,15 @@ impl Connection {
                 self.answer(&ticket, Command::error(ResponseCode::SystemError, why));
             } else if let Err(why) = ConnectionMemory::admit(&self.registration, &mut ticket) {
                 self.answer(&ticket, Command::error(ResponseCode::SystemBusy, why));
-            } else if ticket.needs_turn() && !self.has_turn(cx) {
-                self.memory.hold(&ticket);
-                self.deferred = Some(Box::new((ticket, command)));
             } else {
-                self.serve(ticket, command, wall_now);
+                let prefetch = self.start_prefetch(&command);
+                if prefetch.is_some() || ticket.needs_turn() && !self.has_turn(cx) {
+                    self.memory.hold(&ticket);
+                    let deferred = DeferredRequest { ticket, request: command, prefetch };
+                    self.resume(cx, Box::new(deferred), wall_now);
+                } else {
+                    self.serve(ticket, command, wall_now);
+                }
                 self.start_blocking(cx);
             }
             self.memory.frame_served();
@@ -438,6 +443,36 @@ impl Connection {
             }
         }
         Ok(ServeBufferResult::LimitReached)
+    }
+
+    fn start_prefetch(&self, request: &Command) -> Option<oneshot::Receiver<JobAdmission>> {
+        let prefetch = Arc::clone(&self.shared().service).prefetch(request)?;
+        let (done, result) = oneshot::channel();
+        let job = Box::new(move |admission| {
+            if matches!(admission, JobAdmission::Runs) {
+                prefetch();
+            }
+            // The receiver is gone if the connection has ended meanwhile.
+            let _ = done.send(admission);
+        });
+        self.shared().blocking.submit(self.link().id(), self.link().holder(), job);
+        Some(result)
+    }
+
+    /// Serves the deferred request, or lets it wait further.
+    fn resume(&mut self, cx: &mut Context<'_>, mut next: Box<DeferredRequest>, wall_now: Millis) {
+        let prefetched = next.prefetch.as_mut().map(|done| Pin::new(done).poll(cx));
+        if let Some(Poll::Ready(Ok(JobAdmission::Refused(overloaded)))) = prefetched {
+            self.memory.release(&next.ticket);
+            return self.answer(&next.ticket, overloaded.refusal(&self.shared().metrics));
+        }
+        next.prefetch.take_if(|_| prefetched.is_some_and(|it| it.is_ready()));
+        if next.prefetch.is_some() || next.ticket.needs_turn() && !self.has_turn(cx) {
+            self.deferred = Some(next);
+        } else {
+            self.memory.release(&next.ticket);
+            self.serve(next.ticket, next.request, wall_now);
+        }
     }
 
     /// Writes as much as the socket accepts before the next frame is served, so that the client can
@@ -579,9 +614,7 @@ impl Connection {
                     }
                     JobAdmission::Runs => job(),
                     JobAdmission::Refused(overloaded) => {
-                        RemotingMetrics::add(&metrics.overloads, 1);
-                        let busy = ResponseCode::SystemBusy;
-                        ServiceOutcome::Reply(Command::error(busy, overloaded.to_string()))
+                        ServiceOutcome::Reply(overloaded.refusal(&metrics))
                     }
                 };
                 let mut lease = answers.map(|all| all.lease());

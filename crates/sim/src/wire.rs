@@ -264,6 +264,9 @@ impl Server {
                 if planted == Some(InjectedBug::StoresTwice) && code == RequestCode::SendMessageV2 as i32 {
                     drop(service.clone().serve(&peer, request.clone(), host.now()));
                 }
+                if let Some(prefetch) = service.clone().prefetch(&request) {
+                    as_deadline_thread(None, prefetch);
+                }
                 let outcome = match planted.and_then(|planted| planted.receive(&mut request)) {
                     Some(answer) => ServiceOutcome::Reply(answer),
                     None => service.clone().serve(&peer, request, host.now()),

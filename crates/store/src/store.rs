@@ -445,6 +445,11 @@ impl Store {
         self.queues.get_loaded(topic, queue_id).is_some()
     }
 
+    /// Returns true if the queue is known to exist, and its next use must read its files.
+    pub fn is_queue_cold(&self, topic: &str, queue_id: QueueId) -> bool {
+        self.queues.is_cold(topic, queue_id)
+    }
+
     /// Returns the first queue offset that can be read; `None` if the queue never had a message or
     /// cannot be read.
     pub fn min_offset(&self, topic: &str, queue_id: QueueId) -> Option<QueueOffset> {

@@ -56,8 +56,8 @@ use std::sync::Arc;
 use skua_acl::forwarded;
 use skua_protocol::permission::RequiredPermission;
 use skua_protocol::request_code::ServerKind;
-use skua_protocol::service::{ConnectionId, Peer, Service, ServiceOutcome};
-use skua_protocol::{Command, Millis, RequestCode, sync};
+use skua_protocol::service::{ConnectionId, Peer, Prefetch, Service, ServiceOutcome};
+use skua_protocol::{Command, Millis, QueueId, RequestCode, sync};
 
 use crate::broker::Broker;
 use crate::broker::denied::is_send;
@@ -76,6 +76,26 @@ pub(crate) use pop::tests as pop_tests;
 pub use table::{is_consuming, is_long_poll};
 
 impl Service for Broker {
+    /// Only these two operations load a queue on the connection's thread.
+    fn prefetch(self: Arc<Self>, request: &Command) -> Option<Prefetch> {
+        let fields = table::row(RequestCode::from_i32(request.code)?)?.queue?;
+        if !matches!(fields.about, QueueOperation::Send | QueueOperation::Committed) {
+            return None;
+        }
+        let queue = QueueId(request.fields.get(fields.queue)?.parse().ok()?);
+        let topic = request.fields.get(fields.topic)?;
+        if !self.store.is_queue_cold(topic, queue) || !self.is_master() {
+            return None;
+        }
+        let (broker, topic) = (self, topic.to_owned());
+        Some(Box::new(move || {
+            // The files of a deleted topic may still exist. A failed load shows at the next use.
+            if broker.tables.topics.contains(&topic) {
+                broker.store.max_offset(&topic, queue);
+            }
+        }))
+    }
+
     fn serve(
         self: Arc<Self>,
         peer: &Arc<dyn Peer>,

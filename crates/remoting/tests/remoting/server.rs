@@ -95,6 +95,25 @@ fn large_answers_do_not_wait_for_the_requests_behind_them() {
     });
 }
 
+#[tokio::test]
+async fn a_prefetch_keeps_the_order_of_its_connection_and_delays_no_other() {
+    let running = start(TransportLimits::default());
+    let mut cold = Vec::new();
+    for _ in 0..40 {
+        let mut client = running.client().await;
+        for (opaque, code) in [(1, ECHO), (2, COLD), (3, ECHO)] {
+            client.send(opaque, raw(code, "")).await;
+        }
+        assert_eq!(client.answer().await.opaque, 1);
+        cold.push(client);
+    }
+    running.client().await.ask(1, raw(ECHO, "")).await;
+    running.service.let_go();
+    for client in &mut cold {
+        assert_eq!([client.answer().await.opaque, client.answer().await.opaque], [2, 3]);
+    }
+}
+
 #[test]
 fn few_requests_are_answered_by_halves() {
     with_server_apart(async |running| {

@@ -13,7 +13,7 @@ use skua_broker::{Broker, deny, has_replica_at};
 use skua_node::JavaSlaves;
 use skua_protocol::quota::QuotaOwner;
 use skua_protocol::request::{Vouch, VouchResponse};
-use skua_protocol::service::{ConnectionId, Peer, Service, ServiceOutcome};
+use skua_protocol::service::{ConnectionId, Peer, Prefetch, Service, ServiceOutcome};
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, frame};
 use tokio::sync::Semaphore;
 
@@ -199,6 +199,10 @@ impl Service for AuthorizingService {
                 ServiceOutcome::Reply(Command::error(ResponseCode::SystemBusy, remark))
             }
         }
+    }
+
+    fn prefetch(self: Arc<Self>, request: &Command) -> Option<Prefetch> {
+        self.service.clone().prefetch(request)
     }
 
     fn round_ended(&self) {

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use skua_broker::{Broker, is_consuming};
-use skua_protocol::service::{ConnectionId, Peer, Service, ServiceOutcome};
+use skua_protocol::service::{ConnectionId, Peer, Prefetch, Service, ServiceOutcome};
 use skua_protocol::{Command, Millis, ResponseCode};
 
 pub(crate) struct VipChannelService(pub Arc<Broker>);
@@ -24,6 +24,10 @@ impl Service for VipChannelService {
             ));
         }
         self.0.clone().serve(peer, request, now)
+    }
+
+    fn prefetch(self: Arc<Self>, request: &Command) -> Option<Prefetch> {
+        self.0.clone().prefetch(request)
     }
 
     fn round_ended(&self) {

@@ -248,6 +248,12 @@ impl ConsumeQueues {
         lock(&self.bounds.table).get(topic, id.0).filter(|saved| saved.end <= self.log.appended())
     }
 
+    /// Whether the queue is not loaded, and is known to have files or entries.
+    pub(crate) fn is_cold(&self, topic: &str, id: QueueId) -> bool {
+        self.get_loaded(topic, id).is_none()
+            && (self.is_known(topic, id) || lock(&self.bounds.table).get(topic, id.0).is_some())
+    }
+
     /// See [`Store::queue_ids`](crate::Store::queue_ids).
     pub(crate) fn ids(&self, topic: &str) -> Vec<QueueId> {
         let mut ids = Vec::new();

@@ -11,7 +11,7 @@ use bytes::{Bytes, BytesMut};
 use skua_protocol::command::Command;
 use skua_protocol::frame;
 use skua_protocol::header::ExtFields;
-use skua_protocol::service::{ConnectionId, Peer, Service, ServiceOutcome};
+use skua_protocol::service::{ConnectionId, Peer, Prefetch, Service, ServiceOutcome};
 use skua_protocol::{Millis, RequestCode, ResponseCode};
 use skua_remoting::{
     BindOptions, Listener, RemotingMetrics, Server, ServerOptions, TransportLimits,
@@ -45,6 +45,9 @@ pub(crate) const CALL_BACK: i32 = 10_012;
 pub(crate) const HOLD: i32 = 10_013;
 /// Like [`BIG`], but as blocking work.
 pub(crate) const BIG_BLOCKING: i32 = 10_014;
+
+/// Like [`ECHO`], after a prefetch that blocks until the test releases it.
+pub(crate) const COLD: i32 = 10_015;
 
 const HOLD_MAX: Duration = Duration::from_secs(60);
 
@@ -95,6 +98,10 @@ impl TestService {
 }
 
 impl Service for TestService {
+    fn prefetch(self: Arc<Self>, request: &Command) -> Option<Prefetch> {
+        (request.code == COLD).then(|| Box::new(move || self.hold()) as _)
+    }
+
     fn serve(self: Arc<Self>, peer: &Arc<dyn Peer>, request: Command, _: Millis) -> ServiceOutcome {
         self.in_round.fetch_add(1, SeqCst);
         if request.is_one_way() {
@@ -103,7 +110,7 @@ impl Service for TestService {
         let body = request.body.clone();
         let number = || std::str::from_utf8(&body).expect("text").parse().expect("a number");
         match request.code {
-            ECHO => ServiceOutcome::Reply(Command::success().with_body(body)),
+            ECHO | COLD => ServiceOutcome::Reply(Command::success().with_body(body)),
             PARK | PARK_SEND => {
                 let released = self.park(request.opaque);
                 ServiceOutcome::Later(Box::pin(async move {
