@@ -95,6 +95,11 @@ impl Broker {
         reasons
     }
 
+    /// Whether this broker is master, and knows that no other one can have replaced it.
+    pub fn is_valid_master(&self) -> bool {
+        self.is_master() && self.check_lease().is_ok()
+    }
+
     /// The age of the oldest record that is not flushed. A slave does not know it, because its records
     /// have the times of its master. Reads the disk.
     pub(crate) fn unflushed_ms(&self, now: Millis) -> Option<i64> {

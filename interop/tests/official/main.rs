@@ -8,6 +8,7 @@ mod after_loss;
 mod arm64;
 #[path = "../../../crates/remoting/tests/remoting/common/authority.rs"]
 mod authority;
+mod balancer;
 mod clients;
 mod cluster;
 mod console;

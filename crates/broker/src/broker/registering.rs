@@ -94,8 +94,14 @@ impl Broker {
             None => self.whole_registration.get(source, &self.tables),
         };
         let mut registration = self.identity.registration(leadership.role.id(), version, body);
-        let external = settings.broker.external_addr.as_deref().filter(|addr| !addr.is_empty());
-        registration.header.external_addr = external.map(Into::into);
+        let given = |addr: &Option<String>| addr.clone().filter(|addr| !addr.is_empty());
+        let own = given(&settings.broker.external_addr).map(Into::into);
+        registration.header.external_addr = match given(&settings.broker.external_master_addr) {
+            Some(balancer) if leadership.role == Role::Master => Some(balancer.into()),
+            // Consumers must reach each slave, so that a new master knows them at once.
+            Some(_) => own.or_else(|| Some(registration.header.broker_addr.clone())),
+            None => own,
+        };
         registration.header.is_complete = Some(is_complete);
         if leadership.takeover.is_some() {
             registration.header.broker_id = MASTER_ID;

@@ -21,7 +21,8 @@ pub(crate) fn update(call: &RequestContext<'_>, request: Command) -> HandlerResu
     for warning in changes.iter().filter_map(|entry| settings.warning_of_update(&entry.key)) {
         skua_coverage::warn!("{warning}");
     }
-    if ["brokerPermission", "externalAddr"].iter().any(|key| changes.get(key).is_some()) {
+    let registered_keys = ["brokerPermission", "externalAddr", "externalMasterAddr"];
+    if registered_keys.iter().any(|key| changes.get(key).is_some()) {
         broker.tables.topics.note_new_permission(false, now);
     }
     Ok(Command::success())

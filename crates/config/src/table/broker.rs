@@ -206,6 +206,8 @@ config_table! {
     restart open expect_consumer_num_use_filter "expectConsumerNumUseFilter": i32 = 32, in 1..=1 << 20;
     /// Not a key of RocketMQ: a second address of this broker, as `host:port`. Clients get it if they ask a name server at its externalListenPort.
     live guarded external_addr "externalAddr": Option<String> = None, checked address;
+    /// Not a key of RocketMQ: replaces externalAddr while this broker is master. It is the address of a load balancer that follows the master, as `host:port`.
+    live guarded external_master_addr "externalMasterAddr": Option<String> = None, checked address;
     /// Takes every address of the names in controllerAddr for a controller.
     restart guarded fetch_controller_addr_by_dns_lookup "fetchControllerAddrByDnsLookup": bool = false;
     /// Gets the name servers from an HTTP address server, if namesrvAddr is empty.

@@ -7,7 +7,7 @@ use skua_config::{ConfigKey, Environment, KeyEffect, Properties, ServerRole, Set
 
 /// Keys of the table that are in no class of RocketMQ: two that its start script reads, five from
 /// its examples, and Skua's own keys.
-const IN_NO_CLASS: [&str; 44] = [
+const IN_NO_CLASS: [&str; 45] = [
     "abortFile",
     "accessControlReportOnly",
     "advertisedPort",
@@ -18,6 +18,7 @@ const IN_NO_CLASS: [&str; 44] = [
     "enableMasterLease",
     "externalAddr",
     "externalListenPort",
+    "externalMasterAddr",
     "formatVersion",
     "grpcEndpoints",
     "grpcServerPort",

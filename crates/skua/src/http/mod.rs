@@ -1,6 +1,6 @@
-//! The HTTP port for operators: `/health` (the process runs), `/ready` (with reasons if not) and
-//! `/metrics` in the OpenMetrics text format. The port answers from the start, even while a role is
-//! recovering its store.
+//! The HTTP port for operators: `/health` (the process runs), `/ready` (with reasons if not),
+//! `/master` (for load balancers) and `/metrics` in the OpenMetrics text format. The port answers
+//! from the start, even while a role is recovering its store.
 
 pub mod console;
 mod exposition;
@@ -64,6 +64,11 @@ pub trait MetricsSource: Send + Sync + 'static {
     /// Faults with which the role should stay in service, because it still does a part of its work.
     fn warnings(&self) -> Vec<String> {
         Vec::new()
+    }
+
+    /// Whether the role is a broker to which clients should send their messages.
+    fn is_master(&self) -> bool {
+        false
     }
 
     /// The role's metrics. May wait for the disk.
@@ -191,7 +196,8 @@ fn address(settings: &Settings) -> anyhow::Result<Option<(String, u16, bool)>> {
 
 /// The paths of the port.
 pub fn routes(health: Arc<HealthRegistry>) -> Router {
-    Router::new().route("/metrics", get(metrics)).with_state(health.clone()).merge(probes(health))
+    let own = Router::new().route("/metrics", get(metrics)).route("/master", get(master));
+    own.with_state(health.clone()).merge(probes(health))
 }
 
 fn probes(health: Arc<HealthRegistry>) -> Router {
@@ -284,6 +290,12 @@ async fn ready(State(health): State<Arc<HealthRegistry>>) -> Response {
     let code = if reasons.is_empty() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     let body = json!({ "ready": reasons.is_empty(), "reasons": reasons });
     (code, health.with_warnings(body)).into_response()
+}
+
+async fn master(State(health): State<Arc<HealthRegistry>>) -> Response {
+    let is_master = health.roles().iter().any(|role| role.is_master());
+    let code = if is_master { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    (code, Json(json!({ "master": is_master }))).into_response()
 }
 
 struct MetricsPage {

@@ -59,6 +59,10 @@ impl MetricsSource for BrokerMetricsSource {
         self.readiness.warnings()
     }
 
+    fn is_master(&self) -> bool {
+        self.broker.is_valid_master()
+    }
+
     fn metrics(&self) -> Vec<MetricFamily> {
         let mut of_topics = TopicMetricFamilies::new(self.storage());
         let metrics = self.broker.metrics(clock::now(), |metric| of_topics.add(metric));

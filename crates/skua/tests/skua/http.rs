@@ -74,6 +74,7 @@ fn a_broker_reports_health_readiness_and_metrics() {
     let conf = format!("listenPort={namesrv}\nhttpPort=-1\nkvConfigPath={}\n", kv.display());
     let _namesrv = start("namesrv", dir.path(), &conf);
     until("readiness", || get(http, "/ready").filter(|(status, _)| *status == 200));
+    until("the role", || get(http, "/master").filter(|(status, _)| *status == 200));
     let (status, page) = get(http, "/metrics").expect("it lives");
     assert_eq!(status, 200);
     let node = "cluster=\"DefaultCluster\",node_type=\"broker\",node_id=\"a\"";

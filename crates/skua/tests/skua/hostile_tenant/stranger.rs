@@ -67,8 +67,7 @@ fn grpc(addr: &str) -> BTreeSet<String> {
 
 /// The paths that get a page. The console's API has one route, so one name stands for all of them.
 fn http(addr: &str) -> BTreeSet<String> {
-    let paths =
-        "/ /health /ready /metrics /console.js /console.css /icon.svg /api/findings /api/none";
+    let paths = "/ /health /ready /master /metrics /console.js /console.css /icon.svg /api/findings /api/none";
     let answers = |path: &&str| {
         let (status, _) = wire::http_within(PATIENCE, addr, path).expect("an answer");
         ![401, 403, 404].contains(&status)

@@ -1,0 +1,199 @@
+//! A Raft group behind the HAProxy of docs/run/balancer.md. Each member is a machine of its own,
+//! which is lost without closing a connection. `FAILOVER=n ./test figures balancer` measures n
+//! losses for clients with default settings, with and without the balancer.
+
+use std::fs;
+use std::net::TcpStream;
+use std::time::{Duration, Instant};
+
+use skua_interop::{
+    Broker, Client, Driver, Event, Kind, Namesrv, Net, Node, Process, Scene, Tuning, child_command,
+    free_port, skua, wait_until, wire,
+};
+use skua_seeds::number;
+
+const LIMIT: Duration = Duration::from_secs(120);
+const TOPIC: &str = "orders";
+const MEMBERS: usize = 3;
+
+/// The first block of the page that has this text, without its indentation.
+fn documented(text: &str) -> String {
+    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/run/balancer.md");
+    let page = fs::read_to_string(page).expect(page).replace("\n   ", "\n");
+    let block = page.split("```").skip(1).step_by(2).find(|block| block.contains(text));
+    block.and_then(|block| block.split_once('\n')).expect(text).1.to_owned()
+}
+
+struct BalancedGroup {
+    _balancer: Process,
+    members: Vec<(Broker, Node)>,
+    namesrv: Namesrv,
+    /// The name server's port for the clients of the balancer.
+    external: String,
+    scene: Scene,
+    _net: Net,
+}
+
+impl BalancedGroup {
+    fn start(flush: &'static str) -> Self {
+        let (mut net, scene) = (Net::start(), Scene::new());
+        let (external_port, balanced) = (free_port(), format!("127.0.0.1:{}", free_port()));
+        let own_address = |text: &str| documented(text).replace("127.0.0.1:20911", &balanced);
+        let second_port =
+            documented("externalListenPort").replace("9877", &external_port.to_string());
+        let tuning = Tuning { settings: vec![second_port.leak()], java_options: None };
+        let namesrv = Namesrv::start_tuned(&scene, Kind::Skua, &tuning);
+        let for_members = namesrv.addr.replace("127.0.0.1", &net.here().to_string());
+
+        let nodes: Vec<Node> = (0..MEMBERS).map(|_| net.node()).collect();
+        let peers = nodes.iter().enumerate().map(|(nth, node)| format!("n{nth}-{}:40911", node.ip));
+        let peers = peers.collect::<Vec<_>>().join(";");
+        let mut config = own_address("httpchk");
+        let mut members = Vec::new();
+        for (nth, node) in nodes.into_iter().enumerate() {
+            config = config.replace(&format!("10.0.0.{}:", nth + 1), &format!("{}:", node.ip));
+            let settings = format!(
+                "brokerName=broker-a\nenableDLegerCommitLog=true\ndLegerPeers={peers}\n\
+                 dLegerSelfId=n{nth}\nflushDiskType={flush}\n{}",
+                own_address("externalMasterAddr")
+            );
+            let tuning = Tuning { settings: vec![settings.leak()], java_options: None };
+            let (name, host) = (format!("n{nth}"), node.host());
+            members.push((
+                Broker::start_at(&scene, Kind::Skua, &name, &for_members, tuning, host),
+                node,
+            ));
+        }
+
+        let file = scene.path().join("haproxy.cfg");
+        // Without a limit, HAProxy takes memory for as many connections as it may open files.
+        fs::write(&file, format!("global\n    maxconn 100\n{config}")).expect("a file");
+        let mut command = child_command("/usr/sbin/haproxy");
+        command.args(["-db", "-f"]).arg(file);
+        let mut balancer = Process::start(&mut command, scene.path().join("balancer.log"));
+        wait_until("the balancer's port", LIMIT, || {
+            balancer.assert_alive();
+            TcpStream::connect(&balanced).ok()
+        });
+
+        let external = format!("127.0.0.1:{external_port}");
+        let group = Self { _balancer: balancer, members, namesrv, external, scene, _net: net };
+        wire::make_topic(&group.members[group.wait_complete()].0.addr, TOPIC, 4);
+        group
+    }
+
+    /// Waits until all members are ready and in the routes, and returns the leader.
+    fn wait_complete(&self) -> usize {
+        wait_until("one leader, and all members", LIMIT, || {
+            let list = wire::cluster_list(&self.namesrv.addr)?;
+            let mut leaders = Vec::new();
+            for (nth, (member, _)) in self.members.iter().enumerate() {
+                let status = |path| wire::http(&member.addr, path).map(|(status, _)| status);
+                (list.contains(&member.addr) && status("/ready")? == 200).then_some(())?;
+                leaders.extend((status("/master")? == 200).then_some(nth));
+            }
+            (leaders.len() == 1).then(|| leaders[0])
+        })
+    }
+
+    /// Takes the leader's machine away until each producer has sent again. Returns the moment of
+    /// the loss.
+    fn lose_leader(&self, producers: &[Driver]) -> Instant {
+        let (_, machine) = &self.members[self.wait_complete()];
+        machine.ip("link set eth0 down");
+        let lost = Instant::now();
+        wait_sent(producers);
+        machine.ip("link set eth0 up");
+        lost
+    }
+}
+
+/// Waits for more sends than can be under way now.
+fn wait_sent(producers: &[Driver]) {
+    let before: Vec<_> = producers.iter().map(|driver| driver.event_count("sent")).collect();
+    for (driver, before) in producers.iter().zip(before) {
+        wait_until("more sends", LIMIT, || {
+            (driver.event_count("sent") > before + 50).then_some(())
+        });
+    }
+}
+
+/// Starts a producer whose threads each send a message, wait for the answer, and pause.
+fn flood(scene: &Scene, client: Client, namesrv: &str, producer: &str, pace: &str) -> Driver {
+    let mut driver = Driver::start(scene, client, namesrv);
+    driver.run(&format!("producer p group=producers {producer}"));
+    driver.run(&format!("flood p topic={TOPIC} prefix={client:?} {pace}"));
+    driver
+}
+
+#[test]
+fn clients_follow_the_leader_without_a_new_route() {
+    let group = BalancedGroup::start("ASYNC_FLUSH");
+    let never = "poll=3600000";
+    let mut consumer = Driver::start(&group.scene, Client::Java5, &group.external);
+    consumer.run(&format!("consumer c group=readers topic={TOPIC} kind=concurrent {never}"));
+    let start = |client| flood(&group.scene, client, &group.external, never, "threads=2 pause=10");
+    let mut producers = [Client::Java5, Client::Java4].map(start);
+    wait_sent(&producers);
+
+    group.lose_leader(&producers);
+    let next = format!("n{}", (group.wait_complete() + 1) % MEMBERS);
+    let mut transfer = skua();
+    transfer.args(["raft", "transfer", "-n", &group.namesrv.addr, "-b", "broker-a", &next]);
+    let output = transfer.output().expect("skua runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    wait_sent(&producers);
+
+    for producer in &mut producers {
+        producer.run("halt p");
+        assert_eq!(producer.event_count("lost"), 0, "{:?}", producer.events("lost"));
+        consumer.wait_got_all(&producer.sent(TOPIC));
+    }
+}
+
+/// The longest time without a successful send, among those that end after `since`.
+fn longest_gap(sent: &[Event], since: Instant) -> Duration {
+    let gaps = sent.windows(2).filter(|pair| pair[1].at > since);
+    gaps.map(|pair| pair[1].at - pair[0].at).max().unwrap_or_default()
+}
+
+mod failover_figures {
+    use super::*;
+
+    /// A producer with one thread waits for its send that was under way. One with many threads
+    /// also has new sends.
+    const PACES: [&str; 2] = ["threads=1 pause=10", "threads=400 pause=4000"];
+
+    fn measure(has_balancer: bool) {
+        let group = BalancedGroup::start("SYNC_FLUSH");
+        let namesrv = if has_balancer { &group.external } else { &group.namesrv.addr };
+        let cases = [(Client::Java5, PACES[0]), (Client::Go, PACES[0]), (Client::Go, PACES[1])];
+        // The clients' default, which the drivers would raise.
+        let start = |(client, pace)| flood(&group.scene, client, namesrv, "timeout=3000", pace);
+        let producers = cases.map(start);
+        let mut gaps = cases.map(|_| Vec::new());
+        for _ in 0..number("FAILOVER").unwrap_or(10) {
+            wait_sent(&producers);
+            let lost = group.lose_leader(&producers);
+            for (producer, gaps) in producers.iter().zip(&mut gaps) {
+                gaps.push(longest_gap(&producer.events("sent"), lost).as_millis());
+            }
+        }
+        for ((producer, gaps), (client, pace)) in producers.iter().zip(gaps).zip(cases) {
+            let (sent, failed) = (producer.event_count("sent"), producer.event_count("lost"));
+            println!("{client:?}, {pace}: {sent} sent, {failed} failed, gaps in ms: {gaps:?}");
+        }
+    }
+
+    #[test]
+    #[ignore = "a long measurement; `./test figures` runs it"]
+    fn with_the_balancer() {
+        measure(true);
+    }
+
+    #[test]
+    #[ignore = "a long measurement; `./test figures` runs it"]
+    fn without_the_balancer() {
+        measure(false);
+    }
+}
