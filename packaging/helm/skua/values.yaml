@@ -60,6 +60,17 @@ proxy:
     requests: { cpu: 10m, memory: 64Mi }
     limits: { memory: 1Gi }
 
+# HAProxy on each node, so that remoting clients follow a new leader within 2 s instead of 30 s.
+# These clients use the Service NAME-namesrv-balanced. Only for the mode raft.
+balancer:
+  enabled: false
+  image: haproxy:3.0-alpine
+  # On each node.
+  maxConnections: 4000
+  resources:
+    requests: { cpu: 10m, memory: 32Mi }
+    limits: { memory: 256Mi }
+
 # Without auth.secretName, everybody who reaches the console can change the cluster.
 console:
   enabled: false

@@ -7,6 +7,8 @@ use serde_json::{Value, json};
 use skua_interop::lab::{self, IMAGE, NODE, Network};
 use skua_interop::{Account, Client, Clients, Driver, Ledger, Scene, Traffic, check, wait_until};
 
+use crate::raft::wait_sent;
+
 const CHART: &str = "packaging/helm/skua";
 const LIMIT: Duration = Duration::from_secs(240);
 const BROKERS: &str = "statefulset/skua-broker-a";
@@ -190,15 +192,17 @@ impl Release {
         self.wait_ready();
     }
 
-    /// Ends the server of a pod like `kill -9`, and deletes the pod.
-    fn kill(&self, pod: &str) {
+    /// The id of a pod's container for `ctr`.
+    fn container(&self, pod: &str) -> String {
         let id = self.kubectl(&format!(
             "get pod {pod} -o jsonpath='{{.status.containerStatuses[0].containerID}}'"
         ));
-        lab::run(&format!(
-            "ctr -n k8s.io tasks kill -s KILL {}",
-            id.trim_start_matches("containerd://")
-        ));
+        id.trim_start_matches("containerd://").to_owned()
+    }
+
+    /// Ends the server of a pod like `kill -9`, and deletes the pod.
+    fn kill(&self, pod: &str) {
+        lab::run(&format!("ctr -n k8s.io tasks kill -s KILL {}", self.container(pod)));
         self.kubectl(&format!("delete pod {pod} --grace-period 1"));
     }
 }
@@ -512,6 +516,32 @@ mod long {
             let what = format!("rollout restart of {workloads} while n{leader} leads");
             release.without_failed_send(&what, |it| it.restart(workloads));
         }
+    }
+
+    /// The leader is frozen, because the lab has only one node. Like a lost node, it closes nothing.
+    #[test]
+    #[ignore = "takes minutes; `./test containers_soak` runs it"]
+    fn clients_of_the_balancer_need_no_new_route() {
+        // HAProxy of this machine, because the lab reaches no registry.
+        lab::run(
+            r#"cd "$(mktemp -d)" && mkdir bin && cp /usr/sbin/haproxy /usr/bin/sleep bin
+               ldd bin/* | grep -o '/[^ ]*' | grep lib | sort -u | xargs cp --parents -t .
+               tar -c . | docker import -c 'ENV PATH=/bin' - localhost/haproxy:test
+               docker save localhost/haproxy:test | ctr -n k8s.io images import -"#,
+        );
+        let values = json!({ "balancer": { "enabled": true, "image": "localhost/haproxy:test" } });
+        let release = Release::new("balancer", Pace::Default).install(values);
+        let (scene, namesrv) = (&release.scene, "skua-namesrv-balanced.balancer:9876");
+        let mut driver = Driver::start_in_lab(scene, Client::Java5, Network::Inside, namesrv, &[]);
+        driver.run("producer p group=producers poll=3600000");
+        driver.run("flood p topic=plain prefix=m pause=10");
+        wait_sent(&driver, 50);
+        let leader = release.container(&format!("skua-broker-a-{}", release.leader()));
+        lab::run(&format!("ctr -n k8s.io tasks pause {leader}"));
+        wait_sent(&driver, 50);
+        lab::run(&format!("ctr -n k8s.io tasks resume {leader}"));
+        driver.run("halt p");
+        assert_eq!(driver.event_count("lost"), 0, "{:?}", driver.events("lost"));
     }
 
     #[test]

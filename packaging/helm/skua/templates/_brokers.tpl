@@ -28,6 +28,9 @@ brokerRole: ${BROKER_ROLE}
 {{- if ne $values.external.type "None" }}
 externalAddr: ${EXTERNAL_ADDR}
 {{- end }}
+{{- if ($values.balancer).enabled }}
+externalMasterAddr: {{ include "skua.name" .root }}-balancer.{{ include "skua.domain" .root }}:{{ include "skua.balancerPort" .number }}
+{{- end }}
 {{- if $values.tls.secretName }}
 haTlsEnable: true
 {{- end }}

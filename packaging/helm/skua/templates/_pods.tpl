@@ -43,10 +43,13 @@ tls.client.trustCertPath=/etc/skua-tls/ca.crt
 {{- define "skua.image" -}}
 image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
-securityContext:
-  allowPrivilegeEscalation: false
-  readOnlyRootFilesystem: true
-  capabilities: { drop: [ALL] }
+securityContext: {{- include "skua.containerSecurity" . | nindent 2 }}
+{{- end -}}
+
+{{- define "skua.containerSecurity" -}}
+allowPrivilegeEscalation: false
+readOnlyRootFilesystem: true
+capabilities: { drop: [ALL] }
 {{- end -}}
 
 {{/*

@@ -1,7 +1,7 @@
 {{- $isExternal := ne .Values.external.type "None" -}}
 {{- /* Brokers register every 10 s. */ -}}
 {{- $keys := merge (dict "waitSecondsForService" 15) (include "skua.accounts" . | fromYaml) -}}
-{{- if $isExternal }}{{ $_ := set $keys "externalListenPort" 9877 }}{{ end -}}
+{{- if or $isExternal (.Values.balancer).enabled }}{{ $_ := set $keys "externalListenPort" 9877 }}{{ end -}}
 {{- $server := dict "root" . "part" "namesrv" "kind" "namesrv" "isBalanced" true "accounts" (list "admin" "broker") -}}
 {{- $server = merge $server (pick .Values.nameServer "replicas" "storage" "resources") -}}
 {{- $_ := set $server "ports" (dict "remoting" 9876 "http" 9879) -}}

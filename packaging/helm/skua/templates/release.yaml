@@ -22,6 +22,12 @@
 {{- if and .Values.users (not .Values.auth.secretName) -}}
 {{- fail "users need auth.secretName, because brokers check no passwords without it" -}}
 {{- end -}}
+{{- if and (.Values.balancer).enabled (ne .Values.mode "raft") -}}
+{{- fail "balancer.enabled needs mode=raft" -}}
+{{- end -}}
+{{- if and (.Values.balancer).enabled (ne .Values.external.type "None") -}}
+{{- fail "balancer.enabled needs external.type=None, because both use the second port of the name servers" -}}
+{{- end -}}
 {{- $members := int (include "skua.members" .) -}}
 {{- if and (eq .Values.mode "raft") (eq $members 2) -}}
 {{- fail "a Raft group of 2 members stops whenever one of them restarts. Set members to 1, 3 or more" -}}
