@@ -320,7 +320,12 @@ pub fn configured_users(config: &AuthConfig) -> Result<AclTable, UsersError> {
         acl_table = acl_table.with_user(user.with_secondary(first.secondary_password.as_deref()));
     }
     if let Some(inner) = inner_credentials(config)? {
-        acl_table = acl_table.with_user(inner.user());
+        // If both keys name one user, the steps that change this account must drop its old password.
+        let account = inner.user();
+        if !account.has_placeholder() && acl_table.user(&account.name).is_some() {
+            acl_table = AclTable::default();
+        }
+        acl_table = acl_table.with_user(account);
     }
     Ok(acl_table)
 }
@@ -412,6 +417,24 @@ mod tests {
             let users = open(&files, &with_first(&text)).expect("right");
             assert!(users.acl_table().load().user("admin") == Some(&user), "{text}");
         }
+    }
+
+    #[test]
+    fn a_brokers_account_that_is_also_the_administrator_loses_its_old_password() {
+        let files = memory_files();
+        let stored_after = |secrets: &str| {
+            let account = format!(r#"{{"accessKey":"admin",{secrets}}}"#);
+            let config = AuthConfig {
+                inner_client_authentication_credentials: Some(account),
+                ..with_first(r#"{"username":"admin","password":"old"}"#)
+            };
+            let users = open(&files, &config).expect("right");
+            let info = users.acl_table().load().user("admin").expect("made").info_with_password();
+            (info.password.expect("asked for"), info.secondary_password)
+        };
+        stored_after(r#""secretKey":"old","secondarySecretKey":"new""#);
+        stored_after(r#""secretKey":"new","secondarySecretKey":"old""#);
+        assert_eq!(stored_after(r#""secretKey":"new""#), ("new".to_owned(), None));
     }
 
     #[test]
