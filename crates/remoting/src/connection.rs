@@ -22,7 +22,7 @@ use skua_protocol::command::{Command, FLAG_RESPONSE, HeaderCodec};
 use skua_protocol::frame::{self, REQUEST_HEADER_LEN_MAX};
 use skua_protocol::pushes::Outbox;
 use skua_protocol::service::{ConnectionId, Peer, ServiceOutcome};
-use skua_protocol::{Millis, ResponseCode};
+use skua_protocol::{Millis, RequestCode, ResponseCode};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, Sleep, sleep_until, timeout};
@@ -418,7 +418,9 @@ impl Connection {
             if self.read.batch_len > bytes + SHARED_BYTES_MAX && ticket.needs_turn() {
                 (command, _) = command.without_frame();
             }
-            if header_len > REQUEST_HEADER_LEN_MAX {
+            // The value of an entry is a field too, but nobody splits it.
+            let is_entry = command.code == RequestCode::PutKvConfig as i32;
+            if header_len > REQUEST_HEADER_LEN_MAX && !is_entry {
                 let why = format!(
                     "the request has a header of {header_len} bytes: accepted are {REQUEST_HEADER_LEN_MAX}"
                 );

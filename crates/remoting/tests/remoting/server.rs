@@ -51,6 +51,20 @@ async fn every_round_of_requests_has_an_end_even_the_last_of_a_client_that_leave
 }
 
 #[tokio::test]
+async fn only_the_value_of_an_entry_may_make_a_header_long() {
+    let running = start(TransportLimits::default());
+    let mut client = running.client().await;
+    // The service of the test does not know this code. Its answer shows that it got the request.
+    let put = (RequestCode::PutKvConfig as i32, ResponseCode::RequestCodeNotSupported);
+    for (code, expected) in [(ECHO, ResponseCode::SystemError), put] {
+        let mut request = raw(code, "");
+        request.fields.push("value", &"x".repeat(frame::REQUEST_HEADER_LEN_MAX));
+        client.send(1, request).await;
+        assert_eq!(client.answer().await.code, expected as i32);
+    }
+}
+
+#[tokio::test]
 async fn a_pipelined_burst_is_answered_completely() {
     let running = start(TransportLimits::default());
     let client = running.client().await;
