@@ -38,6 +38,7 @@ use skua_config::Settings;
 use skua_protocol::Millis;
 use skua_protocol::message_id::UniqueIdSource;
 use skua_protocol::names::{self, SystemTopics};
+use skua_protocol::quota::FairQuota;
 use skua_protocol::refusals::RefusalLog;
 use skua_store::Store;
 use skua_tiered::TieredStore;
@@ -122,6 +123,8 @@ pub struct Broker {
     /// they find.
     pub(crate) authorizer: Arc<Authorizer>,
     pub(crate) address_warnings: AddressWarnings,
+    /// The bytes of the long polls that wait at the master for clients of this broker.
+    pub(crate) forwarded_polls: FairQuota,
     whole_registration: RegisterBodyCache,
 }
 
@@ -265,6 +268,7 @@ impl Broker {
             counters: BrokerCounters::new(budget, now),
             authorizer,
             address_warnings: AddressWarnings::default(),
+            forwarded_polls: FairQuota::default(),
             whole_registration: RegisterBodyCache::default(),
             settings: LiveSettings::new(settings, now),
         };

@@ -281,6 +281,12 @@ pub(crate) enum RequestError {
         flow = FLOW_CONTROL_REMARK
     )]
     TooManySuspended { parked: usize, limit: usize },
+    #[error(
+        "[OVERLOAD]system busy, {flow}: too many polls of {0} wait at the master, because this \
+         broker forwards them. Ask a name server for the new route",
+        flow = FLOW_CONTROL_REMARK
+    )]
+    TooManyForwardedPolls(skua_protocol::quota::QuotaOwner),
     /// RocketMQ does not have this limit.
     #[error("[OVERLOAD]system busy, {flow}: {0}", flow = FLOW_CONTROL_REMARK)]
     RateLimited(#[from] LimitExceeded),

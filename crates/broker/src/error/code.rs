@@ -130,6 +130,7 @@ impl RequestError {
             E::Append(error) => append_code(error),
             E::Slave
             | E::TooManySuspended { .. }
+            | E::TooManyForwardedPolls(_)
             | E::TooManyCheckPoints { .. }
             | E::ColdData
             | E::OffsetsFull(_)

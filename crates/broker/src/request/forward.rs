@@ -11,6 +11,7 @@ use std::sync::Arc;
 use futures_util::future::{Either, select};
 use skua_acl::forwarded;
 use skua_protocol::command::FLAG_ONE_WAY;
+use skua_protocol::quota::QuotaPermit;
 use skua_protocol::service::{Peer, ServiceOutcome};
 use skua_protocol::{Command, Millis, RequestCode};
 
@@ -33,6 +34,8 @@ const RETRY_DELAY_MS: i64 = 50;
 const APPLY_POLL_INTERVAL_MS: i64 = 10;
 /// Longest wait for the answer, in addition to the poll time of the request.
 const RESPONSE_TIMEOUT_MS: i64 = 10_000;
+/// Half of the unanswered requests after which the master stops reading a connection.
+const FORWARDED_POLLS_MAX: u64 = 8192;
 
 /// Returns true if a slave of this broker, or a member of its Raft group, is connected from `host`.
 pub fn has_replica_at(broker: &Broker, host: IpAddr) -> bool {
@@ -51,6 +54,27 @@ pub(super) fn check_remark(broker: &Broker, peer: &dyn Peer, request: &mut Comma
     }
 }
 
+/// Counts a request that may wait at the master. All clients share one connection to the master, and
+/// long polls must not fill it.
+fn reserve_poll(
+    call: &RequestContext<'_>,
+    request: &Command,
+) -> Result<Option<QuotaPermit>, RequestError> {
+    let waits = |name| request.fields.get(name).is_some_and(|ms| ms != "0");
+    if !waits("pollTime") && !waits("suspendTimeoutMillis") {
+        return Ok(None);
+    }
+    // Half of the bytes that one connection may hold.
+    let limit = call.broker.runtime.memory().long_requests() as u64 / 8;
+    let fields: usize = request.fields.iter().map(|(name, value)| name.len() + value.len()).sum();
+    let bytes = ((fields + request.body.len()) as u64).max(limit / FORWARDED_POLLS_MAX);
+    let (polls, holder) = (&call.broker.forwarded_polls, call.peer.holder());
+    if !polls.has_room(limit, &holder, bytes) {
+        return Err(RequestError::TooManyForwardedPolls(holder));
+    }
+    Ok(Some(polls.take(holder, bytes)))
+}
+
 /// Forwards a request to the master.
 pub(super) fn serve(call: &RequestContext<'_>, request: Command) -> ServiceOutcome {
     // A RocketMQ master forwards nothing, so a takeover makes no circle.
@@ -60,6 +84,10 @@ pub(super) fn serve(call: &RequestContext<'_>, request: Command) -> ServiceOutco
         answer.fields.push(NOT_ACCEPTED_FIELD, "true");
         return ServiceOutcome::Reply(answer);
     }
+    let permit = match reserve_poll(call, &request) {
+        Ok(permit) => permit,
+        Err(refusal) => return ServiceOutcome::Reply(refusal.answer()),
+    };
     // A request without a client's address would get this broker's signature.
     let mut request = match forwarded::client(&request) {
         Some(_) => request,
@@ -72,6 +100,7 @@ pub(super) fn serve(call: &RequestContext<'_>, request: Command) -> ServiceOutco
     let is_lock = matches!(code, RequestCode::LockBatchMq | RequestCode::UnlockBatchMq);
     let lock = (takes_over && is_lock).then(|| (call.peer.holder(), request.clone()));
     ServiceOutcome::Later(Box::pin(async move {
+        let _permit = permit;
         let Some(mut answer) = call_master(&broker, request, is_one_way, now).await else {
             return RequestError::NoMaster.answer();
         };
@@ -148,5 +177,35 @@ async fn call_master(
             return None;
         }
         broker.clock.sleep(pause_ms.min(left_ms)).limit(pin!(changed)).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use skua_protocol::ResponseCode;
+    use skua_protocol::request::PopMessage;
+
+    use super::*;
+    use crate::request::pop_tests;
+    use crate::test_group::TestGroup;
+    use crate::test_peer::TestPeer;
+
+    #[test]
+    fn the_polls_of_one_user_leave_room_on_the_connection_to_the_master() {
+        let mut group = TestGroup::new(3, "");
+        group.hear(1);
+        let pop = Command::request(&PopMessage { poll_time: 15_000, ..pop_tests::request(1) });
+        let [eve, ann] = [(8, "eve"), (9, "ann")].map(|(id, user)| {
+            let peer = TestPeer::new(id);
+            peer.signed_by(user);
+            peer
+        });
+        let start = |peer| group.at(1).start(peer, pop.clone());
+        let waiting = Vec::from_iter((0..FORWARDED_POLLS_MAX).map_while(|_| start(&eve).err()));
+        let refusal = start(&eve).ok().expect("an answer at once");
+        assert_eq!(refusal.code, ResponseCode::SystemBusy as i32, "{refusal:?}");
+        assert!(waiting.len() > 7_000 && start(&ann).is_err(), "others can still wait");
+        drop(waiting);
+        assert!(start(&eve).is_err(), "polls that have ended do not count");
     }
 }
