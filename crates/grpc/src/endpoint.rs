@@ -215,14 +215,14 @@ impl Endpoint {
     /// Whether the client has the right to a request that the endpoint makes for it.
     pub(crate) fn check_client(&self, client: &Client, request: &Command) -> Result<(), GrpcError> {
         let Some(gate) = &self.gate else { return Ok(()) };
-        gate.authorize(client.signed().as_deref(), request, client.remote_addr().ip())
+        let (signed, from) = client.latest_caller();
+        gate.authorize(signed.as_deref(), request, from.ip())
     }
 
     fn identify(&self, client: &Client, request: Command) -> Command {
-        match &self.gate {
-            Some(gate) => gate.identify(client.signed().as_deref(), client.remote_addr(), request),
-            None => request,
-        }
+        let Some(gate) = &self.gate else { return request };
+        let (signed, from) = client.latest_caller();
+        gate.identify(signed.as_deref(), from, request)
     }
 
     /// Starts a request of a client; its answer is to be awaited by [`finish`](Self::finish).
@@ -242,9 +242,9 @@ impl Endpoint {
             let body = (!request.body.is_empty()).then(|| caller.memory.of_request());
             request.body = keeping(request.body, (reservation, body));
         }
-        // The client's last signature could be that of another caller with the same id.
+        // The client's latest call could be that of another caller with the same id.
         if let Some(gate) = &self.gate {
-            request = gate.identify(caller.signed.as_deref(), client.remote_addr(), request);
+            request = gate.identify(caller.signed.as_deref(), caller.addr, request);
         }
         let peer: Arc<dyn Peer> = client.clone();
         Ok(self.brokers.serve(to, &peer, request, self.runtime.now()))
@@ -637,10 +637,11 @@ pub(crate) mod tests {
         fn identify(
             &self,
             signed: Option<&SignedUser>,
-            _: SocketAddr,
+            from: SocketAddr,
             request: Command,
         ) -> Command {
             let mut request = request;
+            request.fields.set("from", &from.to_string());
             request.fields.set("user", signed.map_or("", |signed| &signed.user));
             request
         }
@@ -687,6 +688,18 @@ pub(crate) mod tests {
                 stays
             );
         }
+    }
+
+    #[test]
+    fn a_caller_with_the_id_of_another_client_keeps_its_own_address() {
+        let one = LocalBroker::new("broker-a", Arc::new(Asked::default()), Arc::new(Still), None);
+        let gate = Some(Arc::new(AtBrokers) as Arc<dyn GrpcAuthorizer>);
+        let endpoint = Endpoint::new(Arc::new(one), Arc::new(Still), gate, options());
+        endpoint.client(&caller(Some("ann"))).expect("there is room");
+        let outsider = Caller { addr: ([10, 9, 8, 7], 1).into(), ..caller(Some("ann")) };
+        let client = endpoint.client(&outsider).expect("it is known");
+        let request = endpoint.identify(&client, Command::success());
+        assert_eq!(request.fields.get("from"), Some("10.9.8.7:1"));
     }
 
     #[test]

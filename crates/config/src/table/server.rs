@@ -23,7 +23,7 @@ config_table! {
     live open log_level "logLevel": String = "info".into(), checked log_levels;
     /// Not a key of RocketMQ: MiB of memory for the process. The limits of buffers, caches and connections follow from it. 0 means the limit of its cgroup, or else the memory of the machine. A larger value than that has no effect.
     restart open memory_limit_mib "memoryLimitMiB": u32 = 0, checked memory_limit;
-    /// Not a key of RocketMQ: addresses of proxies, separated by commas. Client addresses in the PROXY protocol are accepted only from them. By default they are accepted from everybody, or from nobody if access control is on. A name server counts as protected, unless it has authenticationEnabled=false.
+    /// Not a key of RocketMQ: addresses of proxies, separated by commas. Client addresses in the PROXY protocol are accepted only from them. By default they are accepted from everybody, or from nobody if access control is on. A name server counts as protected, unless it has authenticationEnabled=false. So does a port for gRPC clients with innerClientAuthenticationCredentials.
     restart file @protects proxy_protocol_from "proxyProtocolFrom": Option<String> = None, checked networks;
     /// The most requests to clients that wait for an answer.
     needless open "serverAsyncSemaphoreValue": i32 = 64;

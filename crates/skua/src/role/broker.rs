@@ -53,7 +53,7 @@ impl BrokerRole {
             let authorizer = start_authorizer(settings, broker)?;
             tls.follow();
             let pushes = options.pushes.clone();
-            let transport = grpc_transport(&settings.server, tls);
+            let transport = grpc_transport(settings, tls);
             let grpc = GrpcServer::of_broker(
                 &runtime,
                 settings,

@@ -23,7 +23,7 @@ pub(crate) async fn start(
     let (runtime, account) = (runtime::of_server(tls, None), tls.brokers.account.clone());
     let node = ProxyNode::start(&runtime, settings, account).await?;
     let (bind, _) = server_options(&settings.server, tls);
-    let transport = grpc_transport(&settings.server, tls);
+    let transport = grpc_transport(settings, tls);
     let proxy = Proxy::open(node, settings, &bind, &transport).await?;
     let port = GrpcMetricsSource {
         metrics: proxy.port().metrics(),

@@ -6,8 +6,9 @@ use std::net::{Ipv4Addr, TcpStream};
 
 use ring::hmac;
 use serde_json::json;
+use skua_protocol::RequestCode;
 
-use super::{ACCESS, PATIENCE, start, wait};
+use super::{ACCESS, PATIENCE, call, request, signed, start, wait};
 use crate::common::{Server, ports, skua};
 
 /// A short field of protobuf.
@@ -17,6 +18,17 @@ fn field(number: u8, content: &[u8]) -> Vec<u8> {
 
 /// Makes one gRPC call, and returns the bytes of the answer as text.
 fn grpc(port: u16, method: &str, body: &[u8], password: Option<&str>) -> Option<String> {
+    grpc_after(b"", port, method, body, password)
+}
+
+/// The same after a PROXY preamble.
+fn grpc_after(
+    preamble: &[u8],
+    port: u16,
+    method: &str,
+    body: &[u8],
+    password: Option<&str>,
+) -> Option<String> {
     let path = format!("/apache.rocketmq.v2.MessagingService/{method}");
     let now = jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ").to_string();
     let authorization = password.map(|password| {
@@ -47,7 +59,8 @@ fn grpc(port: u16, method: &str, body: &[u8], password: Option<&str>) -> Option<
     let frames = [frame(4, 0, 0, &[]), frame(1, 4, 1, &headers), frame(0, 1, 1, &message)];
     let mut socket = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).ok()?;
     socket.set_read_timeout(Some(PATIENCE)).ok()?;
-    socket.write_all(&[b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", &frames.concat()[..]].concat()).ok()?;
+    let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+    socket.write_all(&[preamble, preface, &frames.concat()].concat()).ok()?;
     loop {
         let mut head = [0; 9];
         socket.read_exact(&mut head).ok()?;
@@ -157,5 +170,39 @@ fn a_proxy_that_is_told_to_check_serves_nobody_through_a_broker_that_does_not() 
         let answer = send(admin);
         assert!(!is_stored(&answer), "nobody has checked the rights");
         answer.contains("serves nobody through broker a")
+    });
+}
+
+#[test]
+fn a_proxy_with_the_account_of_the_brokers_believes_no_preamble() {
+    let dir = tempfile::tempdir().expect("there is space");
+    let [namesrv, proxy, broker] = ports();
+    let home = dir.path().display();
+    let usual = format!("bindAddress=127.0.0.1\nhttpPort=-1\nkvConfigPath={home}/kv.json");
+    let names = format!("{usual}\nlistenPort={namesrv}\nauthenticationEnabled=false");
+    let _namesrv = start("namesrv", &dir.path().join("n"), &names);
+    let conf = format!(
+        "{ACCESS}\n{usual}\nlistenPort={broker}\nbrokerIP1=127.0.0.1\ngrpcServerPort=-1\n\
+         namesrvAddr=127.0.0.1:{namesrv}\nmappedFileSizeCommitLog=16777216\nstorePathRootDir={home}/a"
+    );
+    let _broker = start("broker", &dir.path().join("b"), &conf);
+    let file = json!({
+        "namesrvAddr": format!("127.0.0.1:{namesrv}"), "grpcServerPort": proxy,
+        "bindAddress": "127.0.0.1", "httpPort": -1,
+        "innerClientAuthenticationCredentials": r#"{"accessKey":"inner","secretKey":"inner-pw"}"#,
+    });
+    fs::write(dir.path().join("proxy.json"), file.to_string()).expect("written");
+    let mut command = skua();
+    command.args(["proxy", "-pc", "proxy.json", "--log-file", "proxy.log"]).current_dir(&dir);
+    let _proxy = Server(command.stdout(std::process::Stdio::null()).spawn().expect("it runs"));
+
+    let forged = b"PROXY TCP4 10.9.8.7 127.0.0.1 1234 8081\r\n";
+    let question = request(RequestCode::GetChanges, &[("count", "9"), ("refused", "true")], "");
+    wait("the refusal in the broker's audit log", || {
+        grpc_after(forged, proxy, "SendMessage", &message(), Some("guessed"));
+        let refusals = call(broker, &signed(question.clone(), "admin")).map(|answer| answer.body);
+        let refusals = String::from_utf8_lossy(&refusals.unwrap_or_default()).into_owned();
+        assert!(!refusals.contains("10.9.8.7"), "{refusals}");
+        refusals.contains("127.0.0.1")
     });
 }
