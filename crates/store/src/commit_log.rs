@@ -106,6 +106,8 @@ pub(crate) struct CommitLog {
     failure: OnceLock<FatalStoreError>,
     pub(crate) abort_file: AbortFile,
     window_wanted: AtomicBool,
+    /// False until the pages of the active window were asked for after the start.
+    has_read_window: AtomicBool,
     /// Whether readers of cold data read ahead (`dataReadAheadEnable`).
     pub(crate) read_ahead: AtomicBool,
     /// Wakes the files thread when the active window is half full.
@@ -182,6 +184,7 @@ impl CommitLog {
             clock: OnceLock::new(),
             failure: OnceLock::new(),
             window_wanted: AtomicBool::new(false),
+            has_read_window: AtomicBool::new(false),
             read_ahead: AtomicBool::new(true),
             files_wanted: WakeSignal::default(),
         };

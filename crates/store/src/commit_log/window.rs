@@ -136,6 +136,9 @@ impl CommitLog {
             self.add_file(end)?;
             return Ok(());
         };
+        if !self.has_read_window.swap(true, Ordering::Relaxed) && end > 0 {
+            self.read_ahead_of_appends(base, end - base..active.end - base)?;
+        }
         if end - base >= self.file_size / 2 {
             self.add_file(base + self.file_size)?;
         }
@@ -158,6 +161,17 @@ impl CommitLog {
         if self.write_by == WriteMethod::Mapping {
             // This also needs no append lock.
             reader.populate();
+        }
+        Ok(())
+    }
+
+    /// Asks the kernel for the zeros that the last run has written after the end of the log. Each append
+    /// would otherwise read its page from the disk, while it holds the append lock.
+    fn read_ahead_of_appends(&self, base: u64, in_file: Range<u64>) -> DiskResult<()> {
+        let file = self.file(base)?;
+        // The kernel shortens a longer request to the read-ahead of the device.
+        for at in in_file.clone().step_by(ZERO_FILL_CHUNK_BYTES) {
+            file.will_need(at..in_file.end.min(at + ZERO_FILL_CHUNK_BYTES as u64));
         }
         Ok(())
     }
