@@ -1,6 +1,7 @@
 //! `--large`: measures Skua and Java in a large installation, and compares the figures with their
 //! limits. The figures are saved after each round, so that an interruption loses only that round.
 
+mod cold_start;
 mod results;
 mod rows;
 mod site;

@@ -30,6 +30,8 @@ const JAVA_LARGE: &[&str] = &[
 ];
 /// Topics of [`Stage::Queues`].
 const BUSY_TOPICS: u32 = 4000;
+/// Topics of [`Stage::Cold`].
+const COLD_TOPICS: u32 = 500;
 /// Messages of other load before the small installation is measured, for each second of traffic.
 const PREFILL_RATE: u32 = 7000;
 /// An election can interrupt the filling.
@@ -50,13 +52,15 @@ pub(crate) enum Stage {
     Small,
     /// One broker with 16,000 queues.
     Queues,
+    /// One broker with 2,000 queues.
+    Cold,
     /// A Raft group with the large installation.
     Raft,
 }
 
 impl Stage {
-    pub(crate) const ALL: [Self; 5] =
-        [Self::Pair, Self::Large, Self::Small, Self::Queues, Self::Raft];
+    pub(crate) const ALL: [Self; 6] =
+        [Self::Pair, Self::Large, Self::Small, Self::Queues, Self::Cold, Self::Raft];
 
     /// The number of competitors whose rounds take turns. The others run later, because the memory
     /// does not hold two large installations.
@@ -98,6 +102,13 @@ impl Installation {
             Stage::Queues => {
                 let shape = WorkloadShape { topics: large.topics.min(BUSY_TOPICS), ..SMALL };
                 Self::of(shape, Setup::Plain, kind, args)
+            }
+            Stage::Cold => {
+                let shape = WorkloadShape { topics: large.topics.min(COLD_TOPICS), ..SMALL };
+                let site = Self::of(shape, Setup::Plain, kind, args);
+                // The first pages of a log are holes, which need no disk. Later ones have zeros.
+                site.group.fill("other", SendOptions::plain(64), "6000", &[]);
+                site
             }
             Stage::Small => {
                 let site = Self::of(SMALL, Setup::Plain, kind, args);

@@ -11,6 +11,7 @@ use skua_interop::{Kind, Process, free_port, skua, wait_until, wire};
 use skua_load::installation::WorkloadShape;
 use skua_load::usage::{cpu_seconds_of_threads, prefer_thread, status_kib};
 
+use super::cold_start::cold_start;
 use super::results::{Measurements, TIMED_OUT};
 use super::site::{Installation, SMALL, Stage};
 use crate::args::Args;
@@ -47,6 +48,7 @@ pub(crate) const STEPS: &[Step] = &[
     Step { name: "send", stage: Stage::Large, with_java: true, run: send },
     Step { name: SMALL_TRAFFIC, stage: Stage::Small, with_java: true, run: traffic },
     Step { name: "serial", stage: Stage::Queues, with_java: false, run: serial },
+    Step { name: "cold-start", stage: Stage::Cold, with_java: false, run: cold_start },
     Step { name: RAFT, stage: Stage::Raft, with_java: true, run: traffic },
     Step { name: "failover", stage: Stage::Raft, with_java: false, run: failover },
 ];

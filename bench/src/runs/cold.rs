@@ -78,7 +78,7 @@ impl Cluster {
 }
 
 /// Syncs the files of a folder and removes them from the page cache.
-fn drop_pages(folder: &Path) -> io::Result<()> {
+pub(crate) fn drop_pages(folder: &Path) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         let path = entry?.path();
         if path.is_dir() {

@@ -6,6 +6,8 @@ mod hold;
 mod read;
 mod service;
 
+pub(crate) use cold::drop_pages;
+
 use std::time::Duration;
 
 use serde_json::Value;
