@@ -157,8 +157,6 @@ impl Drop for ReceiveGuard {
 #[derive(Default)]
 struct ClientState {
     signed: Option<Arc<SignedUser>>,
-    /// Where the latest call came from, if it was not the first one.
-    latest_addr: Option<SocketAddr>,
     settings: Option<Arc<Settings>>,
     /// When the settings last changed: the version of the client's subscriptions.
     settings_at: Millis,
@@ -234,19 +232,11 @@ impl Client {
         self.state().signed.clone()
     }
 
-    /// The signature and the address of the client's latest call. Rules can name addresses, and a
-    /// caller can take the id of another client of its user.
-    pub(crate) fn latest_caller(&self) -> (Option<Arc<SignedUser>>, SocketAddr) {
-        let state = self.state();
-        (state.signed.clone(), state.latest_addr.unwrap_or(self.addr))
-    }
-
     /// The client has made another call.
     pub(crate) fn called(&self, caller: &Caller) {
         self.see(caller.called_at);
         let mut state = self.state();
         state.signed.clone_from(&caller.signed);
-        state.latest_addr = Some(caller.addr);
         // The clients for Go and Python go on for minutes without a new stream.
         state.stream_gone = None;
     }

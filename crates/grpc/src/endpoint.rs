@@ -215,14 +215,14 @@ impl Endpoint {
     /// Whether the client has the right to a request that the endpoint makes for it.
     pub(crate) fn check_client(&self, client: &Client, request: &Command) -> Result<(), GrpcError> {
         let Some(gate) = &self.gate else { return Ok(()) };
-        let (signed, from) = client.latest_caller();
-        gate.authorize(signed.as_deref(), request, from.ip())
+        gate.authorize(client.signed().as_deref(), request, client.remote_addr().ip())
     }
 
     fn identify(&self, client: &Client, request: Command) -> Command {
-        let Some(gate) = &self.gate else { return request };
-        let (signed, from) = client.latest_caller();
-        gate.identify(signed.as_deref(), from, request)
+        match &self.gate {
+            Some(gate) => gate.identify(client.signed().as_deref(), client.remote_addr(), request),
+            None => request,
+        }
     }
 
     /// Starts a request of a client; its answer is to be awaited by [`finish`](Self::finish).
@@ -242,7 +242,7 @@ impl Endpoint {
             let body = (!request.body.is_empty()).then(|| caller.memory.of_request());
             request.body = keeping(request.body, (reservation, body));
         }
-        // The client's latest call could be that of another caller with the same id.
+        // The client's signature and address could be those of another caller with the same id.
         if let Some(gate) = &self.gate {
             request = gate.identify(caller.signed.as_deref(), caller.addr, request);
         }
@@ -602,7 +602,9 @@ pub(crate) mod tests {
         ) -> ServiceOutcome {
             let is_ann = request.fields.get("user") == Some("ann");
             if is_ann { &self.of_ann } else { &self.others }.fetch_add(1, Relaxed);
-            ServiceOutcome::Reply(Command::success().with_body("{}"))
+            ServiceOutcome::Reply(
+                Command { fields: request.fields, ..Command::success() }.with_body("{}"),
+            )
         }
 
         fn closed(&self, _: ConnectionId, _: Millis) {}
@@ -698,8 +700,9 @@ pub(crate) mod tests {
         endpoint.client(&caller(Some("ann"))).expect("there is room");
         let outsider = Caller { addr: ([10, 9, 8, 7], 1).into(), ..caller(Some("ann")) };
         let client = endpoint.client(&outsider).expect("it is known");
-        let request = endpoint.identify(&client, Command::success());
-        assert_eq!(request.fields.get("from"), Some("10.9.8.7:1"));
+        let call = endpoint.call(&outsider, &client, Destination::Any, Command::success());
+        let echo = call.now_or_never().expect("at once").expect("an answer");
+        assert_eq!(echo.fields.get("from"), Some("10.9.8.7:1"));
     }
 
     #[test]

@@ -220,9 +220,8 @@ impl Endpoint {
     /// Returns true if the client's user is gone or has another password. The clients take turns.
     fn has_lost_user(&self, client: &Client, now: Millis) -> bool {
         let Some(gate) = &self.gate else { return false };
-        let (signed, from) = client.latest_caller();
         (client.id().0 + now.0.unsigned_abs() / 1000).is_multiple_of(USER_CHECK_INTERVAL_SECONDS)
-            && gate.check_signature(signed.as_deref(), from.ip()).is_err()
+            && gate.check_signature(client.signed().as_deref(), client.remote_addr().ip()).is_err()
     }
 
     /// Ends clients that are gone, and starts the renewals for living ones. To be called each second.
