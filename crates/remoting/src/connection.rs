@@ -110,6 +110,14 @@ struct DeferredRequest {
     prefetch: Option<oneshot::Receiver<JobAdmission>>,
 }
 
+/// The value of a name server's entry is a field of the header too, but nobody splits it.
+fn is_long_by_its_value(request: &Command) -> bool {
+    let others = request.fields.iter().filter(|(name, _)| *name != "value");
+    request.code == RequestCode::PutKvConfig as i32
+        && others.map(|(name, text)| name.len() + text.len()).sum::<usize>()
+            <= REQUEST_HEADER_LEN_MAX
+}
+
 /// Result of serving the frames in the read buffer.
 enum ServeBufferResult {
     /// At most an unfinished frame is left.
@@ -418,9 +426,7 @@ impl Connection {
             if self.read.batch_len > bytes + SHARED_BYTES_MAX && ticket.needs_turn() {
                 (command, _) = command.without_frame();
             }
-            // The value of an entry is a field too, but nobody splits it.
-            let is_entry = command.code == RequestCode::PutKvConfig as i32;
-            if header_len > REQUEST_HEADER_LEN_MAX && !is_entry {
+            if header_len > REQUEST_HEADER_LEN_MAX && !is_long_by_its_value(&command) {
                 let why = format!(
                     "the request has a header of {header_len} bytes: accepted are {REQUEST_HEADER_LEN_MAX}"
                 );

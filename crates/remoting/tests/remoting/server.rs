@@ -55,10 +55,13 @@ async fn only_the_value_of_an_entry_may_make_a_header_long() {
     let running = start(TransportLimits::default());
     let mut client = running.client().await;
     // The service of the test does not know this code. Its answer shows that it got the request.
-    let put = (RequestCode::PutKvConfig as i32, ResponseCode::RequestCodeNotSupported);
-    for (code, expected) in [(ECHO, ResponseCode::SystemError), put] {
+    let (put, passed) = (RequestCode::PutKvConfig as i32, ResponseCode::RequestCodeNotSupported);
+    let refused = ResponseCode::SystemError;
+    for (code, field, expected) in
+        [(ECHO, "value", refused), (put, "key", refused), (put, "value", passed)]
+    {
         let mut request = raw(code, "");
-        request.fields.push("value", &"x".repeat(frame::REQUEST_HEADER_LEN_MAX));
+        request.fields.push(field, &"x".repeat(frame::REQUEST_HEADER_LEN_MAX));
         client.send(1, request).await;
         assert_eq!(client.answer().await.code, expected as i32);
     }
