@@ -95,9 +95,10 @@ impl Broker {
         reasons
     }
 
-    /// Whether this broker is master, and knows that no other one can have replaced it.
+    /// Whether this broker is master, and its lease from the controllers has not ended. The lease of an
+    /// object store does not count, because consumers go on without it.
     pub fn is_valid_master(&self) -> bool {
-        self.is_master() && self.check_lease().is_ok()
+        self.is_master() && self.replication.admit(self, crate::Admission::Change).is_ok()
     }
 
     /// The age of the oldest record that is not flushed. A slave does not know it, because its records
