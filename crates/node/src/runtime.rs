@@ -152,6 +152,8 @@ pub trait OperatingSystem: Send + Sync {
     /// changes with a boot, and when the file system is mounted again. `None` if the system cannot tell.
     fn page_cache_id(&self, folder: &std::path::Path) -> Option<String>;
     fn process_id(&self) -> u32;
+    /// Gives the calling thread less processor time than others, while they compete for it.
+    fn lower_thread_priority(&self) {}
     /// Bytes that nobody can predict.
     fn random(&self) -> io::Result<[u8; 32]>;
     /// See [`BrokerRuntime::certificate_end`](skua_broker::BrokerRuntime::certificate_end).
@@ -327,8 +329,14 @@ impl Runtime {
         store.expect_workers();
         let spawn = |worker: WorkerKind| {
             let (store, runtime) = (store.clone(), self.clone());
-            let step: WorkerStep =
-                Box::new(move |context| store.step(worker, context, &|| runtime.now()));
+            // A checkpoint of many queues needs seconds of processor time, and no client waits for it.
+            let mut is_to_lower = worker == WorkerKind::Checkpoint;
+            let step: WorkerStep = Box::new(move |context| {
+                if std::mem::take(&mut is_to_lower) {
+                    runtime.system().lower_thread_priority();
+                }
+                store.step(worker, context, &|| runtime.now())
+            });
             self.spawn_thread(worker.name(), step)
         };
         WorkerKind::ALL.into_iter().map(spawn).collect()

@@ -298,6 +298,14 @@ impl OperatingSystem for LinuxSystem {
         crate::page_cache::id(folder)
     }
 
+    /// Only Linux has a priority for each thread. With 19, a thread that holds a lock would delay others.
+    #[cfg(target_os = "linux")]
+    fn lower_thread_priority(&self) {
+        if let Err(error) = rustix::process::nice(10) {
+            tracing::debug!(%error, "a background thread keeps its priority");
+        }
+    }
+
     fn process_id(&self) -> u32 {
         std::process::id()
     }
