@@ -21,6 +21,8 @@ import (
 const (
 	subject      = "send"
 	readyTimeout = 2 * time.Minute
+	// As many as `skua bench` has.
+	connections = 4
 )
 
 func main() {
@@ -32,20 +34,40 @@ func main() {
 		if _, err := fmt.Scan(&size, &inFlight, &batch, &synced, &warmUp, &seconds); err != nil {
 			return
 		}
-		js, err := connectToLeader(addresses)
-		for began := time.Now(); err != nil; js, err = connectToLeader(addresses) {
-			if time.Since(began) > readyTimeout {
+		var clients []jetstream.JetStream
+		for began := time.Now(); len(clients) < connections; {
+			if js, err := connectToLeader(addresses); err == nil {
+				clients = append(clients, js)
+			} else if time.Since(began) > readyTimeout {
 				log.Fatal(err)
+			} else {
+				time.Sleep(100 * time.Millisecond)
 			}
-			time.Sleep(100 * time.Millisecond)
 		}
 		fmt.Println("{}")
-		report := produce(js, size, inFlight, time.Duration(warmUp)*time.Second, time.Duration(seconds)*time.Second)
-		js.Conn().Close()
-		if err := json.NewEncoder(os.Stdout).Encode(report); err != nil {
+		measured := time.Duration(seconds) * time.Second
+		results := make(chan result)
+		for _, js := range clients {
+			go func() {
+				defer js.Conn().Close()
+				results <- produce(js, size, inFlight/connections, time.Duration(warmUp)*time.Second, measured)
+			}()
+		}
+		var all result
+		for range clients {
+			one := <-results
+			all = result{append(all.times, one.times...), all.refused + one.refused}
+		}
+		if err := json.NewEncoder(os.Stdout).Encode(report(all, measured)); err != nil {
 			log.Fatal(err)
 		}
 	}
+}
+
+// result has the times of the acknowledged sends, and the number of the others.
+type result struct {
+	times   []time.Duration
+	refused int
 }
 
 // connectToLeader avoids the other servers, because they would forward each message.
@@ -87,7 +109,7 @@ func checkLeader(js jetstream.JetStream, replicas int) error {
 	return err
 }
 
-func produce(js jetstream.JetStream, size, inFlight int, warmUp, measured time.Duration) map[string]any {
+func produce(js jetstream.JetStream, size, inFlight int, warmUp, measured time.Duration) result {
 	type send struct {
 		began time.Time
 		ack   jetstream.PubAckFuture
@@ -120,6 +142,11 @@ func produce(js jetstream.JetStream, size, inFlight int, warmUp, measured time.D
 			}
 		}
 	}
+	return result{times, refused}
+}
+
+func report(all result, measured time.Duration) map[string]any {
+	times := all.times
 	slices.Sort(times)
 	latency := map[string]float64{}
 	for name, perMille := range map[string]int{"p50": 500, "p99": 990, "p999": 999, "max": 1000} {
@@ -131,6 +158,6 @@ func produce(js jetstream.JetStream, size, inFlight int, warmUp, measured time.D
 		"messages":          len(times),
 		"messagesPerSecond": float64(len(times)) / measured.Seconds(),
 		"latencyMs":         latency,
-		"errors":            []any{map[string]int{"count": refused}},
+		"errors":            []any{map[string]int{"count": all.refused}},
 	}
 }

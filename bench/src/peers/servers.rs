@@ -102,6 +102,8 @@ impl Peer {
         peer.send(work, 0, 1);
         let pids = [peer.pids(), vec![peer.generator.id()]].concat();
         let warm_up = WarmUp::run(&pids, Duration::from_secs(args.java_warm_up.into()), || {
+            // Otherwise the host's slow pages would look like a plateau.
+            touch(work, args);
             run_of(&peer.send(work, 0, WARM_UP_SAMPLE_SECONDS)).per_second
         });
         metrics.add_warm_up(work.setup, Competitor::Kafka, &warm_up);
