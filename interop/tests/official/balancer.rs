@@ -132,7 +132,9 @@ fn clients_follow_the_leader_without_a_new_route() {
     let never = "poll=3600000";
     let mut consumer = Driver::start(&group.scene, Client::Java5, &group.external);
     consumer.run(&format!("consumer c group=readers topic={TOPIC} kind=concurrent {never}"));
-    let start = |client| flood(&group.scene, client, &group.external, never, "threads=2 pause=10");
+    let options = format!("{never} timeout=3000");
+    let start =
+        |client| flood(&group.scene, client, &group.external, &options, "threads=2 pause=10");
     let mut producers = [Client::Java5, Client::Java4].map(start);
     wait_sent(&producers);
 
@@ -144,9 +146,10 @@ fn clients_follow_the_leader_without_a_new_route() {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     wait_sent(&producers);
 
-    for producer in &mut producers {
+    // Java 4 does not repeat the send that each of its two threads had under way in each change.
+    for (producer, failed_max) in producers.iter_mut().zip([0, 4]) {
         producer.run("halt p");
-        assert_eq!(producer.event_count("lost"), 0, "{:?}", producer.events("lost"));
+        assert!(producer.event_count("lost") <= failed_max, "{:?}", producer.events("lost"));
         consumer.wait_got_all(&producer.sent(TOPIC));
     }
 }
@@ -160,16 +163,13 @@ fn longest_gap(sent: &[Event], since: Instant) -> Duration {
 mod failover_figures {
     use super::*;
 
-    /// A producer with one thread waits for its send that was under way. One with many threads
-    /// also has new sends.
-    const PACES: [&str; 2] = ["threads=1 pause=10", "threads=400 pause=4000"];
-
     fn measure(has_balancer: bool) {
         let group = BalancedGroup::start("SYNC_FLUSH");
         let namesrv = if has_balancer { &group.external } else { &group.namesrv.addr };
-        let cases = [(Client::Java5, PACES[0]), (Client::Go, PACES[0]), (Client::Go, PACES[1])];
+        let cases = [Client::Java5, Client::Java4, Client::Go];
         // The clients' default, which the drivers would raise.
-        let start = |(client, pace)| flood(&group.scene, client, namesrv, "timeout=3000", pace);
+        let start =
+            |client| flood(&group.scene, client, namesrv, "timeout=3000", "threads=1 pause=10");
         let producers = cases.map(start);
         let mut gaps = cases.map(|_| Vec::new());
         for _ in 0..number("FAILOVER").unwrap_or(10) {
@@ -179,9 +179,9 @@ mod failover_figures {
                 gaps.push(longest_gap(&producer.events("sent"), lost).as_millis());
             }
         }
-        for ((producer, gaps), (client, pace)) in producers.iter().zip(gaps).zip(cases) {
+        for ((producer, gaps), client) in producers.iter().zip(gaps).zip(cases) {
             let (sent, failed) = (producer.event_count("sent"), producer.event_count("lost"));
-            println!("{client:?}, {pace}: {sent} sent, {failed} failed, gaps in ms: {gaps:?}");
+            println!("{client:?}: {sent} sent, {failed} failed, gaps in ms: {gaps:?}");
         }
     }
 

@@ -60,7 +60,7 @@ proxy:
     requests: { cpu: 10m, memory: 64Mi }
     limits: { memory: 1Gi }
 
-# HAProxy on each node, so that remoting clients follow a new leader within 2 s instead of 30 s.
+# HAProxy on each node, so that remoting clients follow a new leader in 2 or 3 s instead of 30 s.
 # These clients use the Service NAME-namesrv-balanced. Only for the mode raft.
 balancer:
   enabled: false
