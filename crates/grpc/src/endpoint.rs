@@ -643,7 +643,7 @@ pub(crate) mod tests {
             request: Command,
         ) -> Command {
             let mut request = request;
-            request.fields.set("from", &from.to_string());
+            request.fields.set("from", from.to_string());
             request.fields.set("user", signed.map_or("", |signed| &signed.user));
             request
         }

@@ -294,7 +294,15 @@ pub(crate) fn list(call: &RequestContext<'_>, request: Command) -> HandlerResult
         Some(true) => group.members.all(),
         _ => group.members.sharing_queues(),
     };
-    let body = ConsumerIds { consumer_id_list: members.iter().map(|it| &*it.client_id).collect() };
+    let mut ids = Vec::from_iter(members.iter().map(|it| &*it.client_id));
+    // A consumer reaches a new master twice: through the balancer, and at its address as a slave. It
+    // would take only one of its two shares of the queues.
+    if call.broker.settings().broker.external_master_addr.as_ref().is_some_and(|it| !it.is_empty())
+    {
+        ids.sort_unstable();
+        ids.dedup();
+    }
+    let body = ConsumerIds { consumer_id_list: ids };
     Ok(Command::success().with_body(json::to_vec(&body)))
 }
 
@@ -343,4 +351,33 @@ pub(crate) fn all_producers(call: &RequestContext<'_>, _: Command) -> HandlerRes
         .map(|(name, group)| (name.to_string(), group.all().iter().map(info).collect()))
         .collect();
     Ok(Command::success().with_body(json::to_vec(&ProducerTable { data })))
+}
+
+#[cfg(test)]
+mod balancer_tests {
+    use skua_protocol::RequestCode;
+    use skua_protocol::header::ExtFields;
+
+    use super::*;
+    use crate::test_broker::TestBroker;
+    use crate::test_peer::TestPeer;
+
+    #[test]
+    fn behind_a_balancer_two_connections_of_a_consumer_count_once() {
+        let body = r#"{"clientID":"twice","producerDataSet":[],"consumerDataSet":[{"groupName":"g",
+            "consumeType":"CONSUME_PASSIVELY","messageModel":"CLUSTERING",
+            "consumeFromWhere":"CONSUME_FROM_LAST_OFFSET","subscriptionDataSet":[]}]}"#;
+        let heartbeat = Command::raw_request(RequestCode::HeartBeat, ExtFields::new());
+        for (conf, listed) in [("", 2), ("externalMasterAddr=127.0.0.1:20911\n", 1)] {
+            let test = TestBroker::with(conf);
+            let peers = [8, 9].map(TestPeer::new);
+            for peer in &peers {
+                drop(test.start(peer, heartbeat.clone().with_body(body)));
+            }
+            let mut fields = ExtFields::new();
+            fields.push("consumerGroup", "g");
+            let answer = test.raw(RequestCode::GetConsumerListByGroup as i32, fields, "");
+            assert_eq!(String::from_utf8_lossy(&answer.body).matches("twice").count(), listed);
+        }
+    }
 }

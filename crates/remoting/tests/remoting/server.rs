@@ -61,7 +61,7 @@ async fn only_the_value_of_an_entry_may_make_a_header_long() {
         [(ECHO, "value", refused), (put, "key", refused), (put, "value", passed)]
     {
         let mut request = raw(code, "");
-        request.fields.push(field, &"x".repeat(frame::REQUEST_HEADER_LEN_MAX));
+        request.fields.push(field, "x".repeat(frame::REQUEST_HEADER_LEN_MAX));
         client.send(1, request).await;
         assert_eq!(client.answer().await.code, expected as i32);
     }
