@@ -103,7 +103,8 @@ struct Connection {
 // An idle connection costs little more than this.
 const _: () = assert!(size_of::<Connection>() <= 560);
 
-/// The next request, if it waits for a turn or for its prefetch. Later frames wait behind it.
+/// A request that waits for memory for its answer, or for files from the disk. The connection serves
+/// no later request meanwhile.
 struct DeferredRequest {
     ticket: ResponseContext,
     request: Command,
