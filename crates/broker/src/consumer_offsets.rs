@@ -329,19 +329,21 @@ impl ConsumerOffsets {
     fn file(&self, confirmed: PhysicalOffset) -> File {
         let mut file = File { data_version: self.version(), ..File::default() };
         let light = self.light.load(Ordering::Relaxed);
-        self.for_each(|topic, group, progress| {
-            let of = |mark: &dyn Fn(&QueueOffsetEntry) -> Option<i64>| -> BTreeMap<i32, i64> {
-                let marked =
-                    |marks: &QueueOffsetEntry| mark(marks).map(|offset| (marks.queue, offset));
-                progress.queues.iter().filter_map(marked).collect()
-            };
-            let committed = of(&|marks| progress.sure(marks, confirmed));
-            let pulled = of(&|marks| marks.pulled);
+        // Only the copy happens under the locks, because each pull needs one of them.
+        let copies = self.find_all(|topic, group, progress| {
+            let copy = |it: &QueueOffsetEntry| (it.queue, progress.sure(it, confirmed), it.pulled);
+            let queues = Vec::from_iter(progress.queues.iter().map(copy));
+            Some((SmolStr::new(topic), SmolStr::new(group), queues))
+        });
+        for (topic, group, queues) in copies {
+            let committed = queues.iter().filter_map(|&(queue, offset, _)| Some((queue, offset?)));
+            let pulled = queues.iter().filter_map(|&(queue, _, offset)| Some((queue, offset?)));
+            let (committed, pulled) = (BTreeMap::from_iter(committed), BTreeMap::from_iter(pulled));
             let key = format!("{topic}{TOPIC_GROUP_SEPARATOR}{group}");
             if !pulled.is_empty() {
                 file.pull_offset_table.insert(key.clone(), pulled);
             }
-            if light && is_lmq(group) {
+            if light && is_lmq(&group) {
                 if let Some(offset) = committed.get(&0) {
                     file.lmq_offset_table.insert(key, *offset);
                 }
@@ -350,7 +352,7 @@ impl ConsumerOffsets {
                 let topics = file.group_topic_map.entry(group.to_string()).or_default();
                 topics.insert(topic.to_string());
             }
-        });
+        }
         file
     }
 
