@@ -20,6 +20,9 @@ use tokio::sync::oneshot::Sender;
 use crate::filter::MessageFilter;
 
 const SHARD_COUNT: usize = 32;
+/// The shortest time between two rounds that end waiting pulls. With 50,000 pulls, one ends in each
+/// millisecond, and waking threads for each costs more than its answer. Java ends them every 5 s.
+const TIMEOUT_INTERVAL_MS: i64 = 10;
 
 /// Maximum number of parked pulls. Beyond this, the oldest pulls of the client with the most are refused as
 /// busy.
@@ -262,9 +265,9 @@ impl LongPolls {
         self.wake_all(out, WakeReason::Arrival);
     }
 
-    /// Wakes the pulls whose time limit has passed. Returns the next deadline.
+    /// Wakes the pulls whose time limit has passed. Returns when to call this again.
     pub(crate) fn run_due(&self, now: Millis) -> Option<Millis> {
-        let mut next = None;
+        let (mut next, mut earliest) = (None, now);
         for shard in &self.shards {
             let mut out = Vec::new();
             {
@@ -282,9 +285,12 @@ impl LongPolls {
                     shard.drain(&topic, queue, |parked| parked.ticket.deadline <= now, &mut out);
                 }
             }
+            if !out.is_empty() {
+                earliest = now.plus(TIMEOUT_INTERVAL_MS);
+            }
             self.wake_all(out, WakeReason::Timeout);
         }
-        next
+        next.map(|deadline| deadline.max(earliest))
     }
 
     /// Removes the pulls of a connection that has ended.

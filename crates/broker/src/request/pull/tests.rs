@@ -167,6 +167,20 @@ fn a_waiting_pull_ends_at_its_time_and_not_before() {
 }
 
 #[test]
+fn waiting_pulls_with_close_deadlines_end_in_one_round() {
+    let mut test = with_topic();
+    let waiting = [0, 1, 1].map(|ms| {
+        test.run_after(ms);
+        parked(&test, &waiting_pull("*", 0))
+    });
+    test.pass(SUSPEND_TIMEOUT_MS - 2);
+    let next = test.broker.run_due(crate::runtime::ScheduledTaskKind::Timeouts, test.now);
+    assert_eq!((next, test.broker.waiting.pulls.parked()), (Some(test.now.plus(10)), 2));
+    test.run_after(10);
+    assert_eq!(waiting.map(|it| code(&ready(it))), [ResponseCode::PullNotFound; 3]);
+}
+
+#[test]
 fn a_message_between_looking_and_parking_is_not_missed() {
     let test = with_topic();
     // The message was stored and announced before the pull parked.
