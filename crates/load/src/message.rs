@@ -1,6 +1,4 @@
-//! Shared code of the loads that send messages: placeholders, bodies and response codes.
-
-use skua_protocol::ResponseCode;
+//! Shared code of the loads that send messages: placeholders and bodies.
 
 use crate::timestamp;
 
@@ -21,12 +19,4 @@ pub(crate) fn nth_payload(size: usize, nth: u32) -> Vec<u8> {
         start.copy_from_slice(timestamp::TIMESTAMP_PLACEHOLDER.as_bytes());
     }
     body
-}
-
-/// True for the codes of a stored message, whether it is flushed and replicated in time or not.
-pub(crate) fn is_stored(code: i32) -> bool {
-    use ResponseCode::{FlushDiskTimeout, FlushSlaveTimeout, SlaveNotAvailable, Success};
-    [Success, FlushDiskTimeout, SlaveNotAvailable, FlushSlaveTimeout]
-        .iter()
-        .any(|stored| code == *stored as i32)
 }

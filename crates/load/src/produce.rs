@@ -13,7 +13,7 @@ use skua_protocol::{Command, RequestCode, ResponseCode};
 use crate::args::ProduceArgs;
 use crate::drive::{self, ConnectionWorkload, JobStep, Workload};
 use crate::frames::{RequestTemplate, ResponseFrame, digits, hex};
-use crate::message::{BORN_TIME_PLACEHOLDER, is_stored, nth_payload};
+use crate::message::{BORN_TIME_PLACEHOLDER, nth_payload};
 use crate::report::{BenchReport, RunCounters};
 use crate::target::TargetTopic;
 use crate::{BenchError, timestamp};
@@ -232,11 +232,13 @@ impl Workload for SendWorkload {
     ) -> JobStep {
         let messages = self.batch as u64;
         let done = JobStep::Done { messages, bytes: self.size * messages };
+        // A send that was not flushed or copied in time lacks its promise, although it is stored.
+        let is_success = answer.code == ResponseCode::Success as i32;
         let Some(commit) = &self.commit else {
-            return if is_stored(answer.code) { done } else { JobStep::Refused { messages } };
+            return if is_success { done } else { JobStep::Refused { messages } };
         };
         let committing = std::mem::take(&mut self.committing[slot as usize]);
-        if answer.code != ResponseCode::Success as i32 {
+        if !is_success {
             return JobStep::Refused { messages };
         }
         if committing {

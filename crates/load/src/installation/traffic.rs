@@ -13,7 +13,7 @@ use std::{io, thread};
 
 use hdrhistogram::Histogram;
 use serde::Serialize;
-use skua_protocol::RequestCode;
+use skua_protocol::{RequestCode, ResponseCode};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::spawn_local;
 use tokio::time::{Interval, interval, interval_at, sleep, timeout};
@@ -25,7 +25,6 @@ use super::exporter::Exporter;
 use super::sends::SendTemplates;
 use super::shape::WorkloadShape;
 use crate::frames::ResponseFrame;
-use crate::message::is_stored;
 use crate::meter::Latency;
 use crate::numbers::{parse_seconds, seconds};
 use crate::report::CpuMeter;
@@ -269,7 +268,7 @@ impl SharedClientState {
                     client.flush().await?;
                     let take = |answer: &ResponseFrame<'_>| {
                         let Some(message) = unanswered.remove(&answer.slot()) else { return };
-                        if !is_stored(answer.code) {
+                        if answer.code != ResponseCode::Success as i32 {
                             clients.refused.update(|count| count + 1);
                             send_later(&again, message);
                         }
