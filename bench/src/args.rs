@@ -29,8 +29,7 @@ pub(crate) struct Args {
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(0..=600))]
     pub warm_up: u32,
     /// Longest warm-up of a Java server in seconds. It ends earlier when the rate stops rising.
-    /// With --peers the default is 60.
-    #[arg(long, default_value_t = 180, default_value_if("peers", "true", "60"), value_parser = clap::value_parser!(u32).range(1..=600))]
+    #[arg(long, default_value_t = 180, value_parser = clap::value_parser!(u32).range(1..=600))]
     pub java_warm_up: u32,
     /// MiB of memory to fill and free before each run that writes as fast as possible, so that no
     /// server waits for the host of a virtual machine.

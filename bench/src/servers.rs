@@ -125,6 +125,10 @@ impl Servers {
         })
     }
 
+    pub(crate) fn bytes_in_bucket(&self) -> u64 {
+        self.groups.iter().flat_map(|group| &group.bucket).map(S3Server::stored_bytes).sum()
+    }
+
     /// Runs one workload of Skua under `perf`.
     pub(crate) fn profile(&mut self, work: &Workload, args: &Args) -> io::Result<()> {
         let skua = self.groups.iter_mut().find(|group| group.kind == Kind::Skua);

@@ -1,7 +1,7 @@
 //! A real S3 server: MinIO with one folder.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -30,6 +30,7 @@ pub struct S3Server {
     /// [`Process::freeze`] makes the server hang, and [`Process::thaw`] ends that.
     pub process: Process,
     endpoint: String,
+    store: PathBuf,
 }
 
 impl S3Server {
@@ -68,7 +69,17 @@ impl S3Server {
             process.assert_alive();
             process.output().contains(&format!("API: {endpoint}")).then_some(())
         });
-        Self { process, endpoint }
+        Self { process, endpoint, store: dir.join("store") }
+    }
+
+    /// The bytes of the bucket's files. They include a little metadata for each object.
+    pub fn stored_bytes(&self) -> u64 {
+        fn bytes_in(dir: &Path) -> u64 {
+            let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+            let found = entries.filter_map(|it| Some((it.path(), it.metadata().ok()?)));
+            found.map(|(path, it)| if it.is_dir() { bytes_in(&path) } else { it.len() }).sum()
+        }
+        bytes_in(&self.store.join(Self::BUCKET))
     }
 
     /// The value of `tieredStoreUrl` for this bucket.

@@ -6,7 +6,7 @@ use crate::args::{Args, LargeOptions};
 use crate::metrics::Competitor::{Java, Skua};
 use crate::numbers::precise;
 use crate::table::{head, line, none, say};
-use Limit::{AtMost, BelowJava, ShareOfJava, TimesJava, Under};
+use Limit::{AtMost, BelowJava, ShareOfJava, TimesFloor, TimesJava, Under};
 
 #[derive(Clone, Copy)]
 enum Limit {
@@ -17,6 +17,8 @@ enum Limit {
     ShareOfJava(f64),
     /// At least this many times Java's figure.
     TimesJava(f64),
+    /// At most this many times the floor's figure.
+    TimesFloor(f64),
 }
 
 /// Title, step, figure, unit and limit. The floor of a row is the figure `floor FIGURE`.
@@ -39,6 +41,7 @@ const ROWS: &[Row] = &[
     ("producer to consumer, large: 99.9 %", LARGE, "p99.9", "ms", BelowJava),
     ("producer to consumer, large: longest", LARGE, "longest", "ms", BelowJava),
     ("producer to consumer, large Raft group: 99.9 %", RAFT, "p99.9", "ms", BelowJava),
+    ("the same beside the floor", RAFT, "p99.9", "ms", TimesFloor(5.0)),
     ("producer to consumer, large Raft group: longest", RAFT, "longest", "ms", BelowJava),
     ("memory, large installation", LARGE, "memory", "MiB", ShareOfJava(0.2)),
     ("memory of a member, large Raft group", RAFT, "memory", "MiB", ShareOfJava(0.2)),
@@ -48,10 +51,11 @@ const ROWS: &[Row] = &[
 ];
 
 /// The figures that show whether the traffic ran as planned.
-const TRAFFIC_METRICS: [(&str, &str); 8] = [
+const TRAFFIC_METRICS: [(&str, &str); 9] = [
     ("median", "median, ms"),
     ("brokers' cores", "cores of the brokers"),
     ("generator's cores", "cores of the generator"),
+    ("other cores", "cores of other programs and of the kernel's threads"),
     ("exporter's share", "share of the exporter's work done"),
     ("visits", "consumers that came and went"),
     ("refused", "refused sends"),
@@ -60,14 +64,15 @@ const TRAFFIC_METRICS: [(&str, &str); 8] = [
 ];
 
 impl Limit {
-    /// Returns `None` if that depends on Java's figure and there is none.
-    fn is_met(self, figure: f64, java: Option<f64>) -> Option<bool> {
+    /// Returns `None` if that depends on a figure that is missing.
+    fn is_met(self, figure: f64, java: Option<f64>, floor: Option<f64>) -> Option<bool> {
         Some(match self {
             AtMost(limit) => figure <= limit,
             Under(limit) => figure < limit,
             BelowJava => figure < java?,
             ShareOfJava(share) => figure <= share * java?,
             TimesJava(times) => figure >= times * java?,
+            TimesFloor(times) => figure <= times * floor?,
         })
     }
 
@@ -78,6 +83,7 @@ impl Limit {
             BelowJava => "below Java's".to_owned(),
             ShareOfJava(share) => format!("at most {share} × Java's"),
             TimesJava(times) => format!("at least {times} × Java's"),
+            TimesFloor(times) => format!("at most {times} × the floor's"),
         }
     }
 }
@@ -103,11 +109,13 @@ pub(crate) fn markdown(results: &Results, args: &Args) -> (String, bool) {
             continue;
         }
         let floor = results.median(step, Skua, &format!("floor {figure}"));
-        let result = match skua.map(|skua| limit.is_met(skua, java)) {
+        let result = match skua.map(|skua| limit.is_met(skua, java, floor)) {
             None => "**not measured**",
             Some(None) => "needs Java's figure",
             Some(Some(true)) => "met",
-            Some(Some(false)) if floor.and_then(|it| limit.is_met(it, java)) == Some(false) => {
+            Some(Some(false))
+                if floor.and_then(|it| limit.is_met(it, java, floor)) == Some(false) =>
+            {
                 "missed, by the floor too"
             }
             Some(Some(false)) => {
@@ -182,5 +190,16 @@ mod tests {
         assert!(passed && text.contains("| 10 ms | 5 ms | 1 ms | 2 | below Java's | 3 | met |"));
         assert!(!outcome([1.0, 90.0, 20.0], 9.0).1);
         assert!(outcome([1.0, 90.0, 20.0], 11.0).1);
+    }
+
+    #[test]
+    fn a_large_group_may_need_five_times_as_long_as_the_floor() {
+        let args = Args::parse_from(["skua-bench", "--large", "--only", RAFT]);
+        let passes = |time| {
+            let mut results = Results::new(Machine::default(), args.sizes.clone());
+            results.add(RAFT, Skua, &vec![("p99.9", time), ("floor p99.9", 10.0)]);
+            markdown(&results, &args).1
+        };
+        assert!(passes(50.0) && !passes(51.0));
     }
 }

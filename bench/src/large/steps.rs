@@ -9,7 +9,9 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use skua_interop::{Kind, Process, free_port, skua, wait_until, wire};
 use skua_load::installation::WorkloadShape;
-use skua_load::usage::{cpu_seconds_of_threads, prefer_thread, status_kib};
+use skua_load::usage::{
+    cpu_seconds, cpu_seconds_of_others, cpu_seconds_of_threads, prefer_thread, status_kib,
+};
 
 use super::cold_start::cold_start;
 use super::results::{Measurements, TIMED_OUT};
@@ -78,6 +80,9 @@ fn traffic(site: &mut Installation, args: &Args) -> Measurements {
         prefer_thread(id);
     }
     let (started, before, mut memory) = (Instant::now(), site.cpu_seconds(), 0.0);
+    let helpers = [site.group.namesrv.process.id(), site.floor.id()];
+    let others = || cpu_seconds_of_others() - site.cpu_seconds() - cpu_seconds(&helpers);
+    let others_before = others();
     let running = thread::spawn(move || generator::report(load));
     while !running.is_finished() {
         let each = site.pids().into_iter().map(|pid| status_kib(pid, "RssAnon:") / 1024.0);
@@ -103,6 +108,7 @@ fn traffic(site: &mut Installation, args: &Args) -> Measurements {
         ("memory", memory),
         ("brokers' cores", cores),
         ("generator's cores", of("generatorBusy")),
+        ("other cores", (others() - others_before) / started.elapsed().as_secs_f64()),
         ("exporter's share", of("exporterDone")),
         ("visits", of("visits")),
         ("refused", of("refused")),

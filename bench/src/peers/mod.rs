@@ -128,6 +128,12 @@ fn take_turns(
             record(metrics, (work.name, None), *competitor, run.expect("its server was started"));
         }
     }
+    if let Some(servers) = everything {
+        let mib = servers.bytes_in_bucket() >> 20;
+        assert!(mib > 0, "the bucket has got no messages, so their copy has cost nothing");
+        let run = Run { value: Some(mib as f64), ..Run::default() };
+        record(metrics, ("everything on: in the bucket after all rounds", Some("MiB")), Skua, run);
+    }
     *kafka_group = kafka.filter(|_| first.setup == GROUP);
 }
 
