@@ -96,24 +96,24 @@ impl BalancedGroup {
         })
     }
 
-    /// Takes the leader's machine away until each producer has sent again. Returns the moment of
-    /// the loss.
-    fn lose_leader(&self, producers: &[Driver]) -> Instant {
+    /// Takes the leader's machine away until each driver reports `word` again. Returns the moment
+    /// of the loss.
+    fn lose_leader(&self, drivers: &[Driver], word: &str) -> Instant {
         let (_, machine) = &self.members[self.wait_complete()];
         machine.ip("link set eth0 down");
         let lost = Instant::now();
-        wait_sent(producers);
+        wait_events(drivers, word);
         machine.ip("link set eth0 up");
         lost
     }
 }
 
-/// Waits for more sends than can be under way now.
-fn wait_sent(producers: &[Driver]) {
-    let before: Vec<_> = producers.iter().map(|driver| driver.event_count("sent")).collect();
-    for (driver, before) in producers.iter().zip(before) {
-        wait_until("more sends", LIMIT, || {
-            (driver.event_count("sent") > before + 50).then_some(())
+/// Waits until each driver reports `word` for more messages than can be under way now.
+fn wait_events(drivers: &[Driver], word: &str) {
+    let before: Vec<_> = drivers.iter().map(|driver| driver.event_count(word)).collect();
+    for (driver, before) in drivers.iter().zip(before) {
+        wait_until("more messages", LIMIT, || {
+            (driver.event_count(word) > before + 50).then_some(())
         });
     }
 }
@@ -136,15 +136,15 @@ fn clients_follow_the_leader_without_a_new_route() {
     let start =
         |client| flood(&group.scene, client, &group.external, &options, "threads=2 pause=10");
     let mut producers = [Client::Java5, Client::Java4].map(start);
-    wait_sent(&producers);
+    wait_events(&producers, "sent");
 
-    group.lose_leader(&producers);
+    group.lose_leader(&producers, "sent");
     let next = format!("n{}", (group.wait_complete() + 1) % MEMBERS);
     let mut transfer = skua();
     transfer.args(["raft", "transfer", "-n", &group.namesrv.addr, "-b", "broker-a", &next]);
     let output = transfer.output().expect("skua runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    wait_sent(&producers);
+    wait_events(&producers, "sent");
 
     // Java 4 does not repeat the send that each of its two threads had under way in each change.
     for (producer, failed_max) in producers.iter_mut().zip([0, 4]) {
@@ -154,46 +154,83 @@ fn clients_follow_the_leader_without_a_new_route() {
     }
 }
 
-/// The longest time without a successful send, among those that end after `since`.
-fn longest_gap(sent: &[Event], since: Instant) -> Duration {
-    let gaps = sent.windows(2).filter(|pair| pair[1].at > since);
+/// The longest time without an event, among those that end after `since`.
+fn longest_gap(events: &[Event], since: Instant) -> Duration {
+    let gaps = events.windows(2).filter(|pair| pair[1].at > since);
     gaps.map(|pair| pair[1].at - pair[0].at).max().unwrap_or_default()
 }
 
 mod failover_figures {
     use super::*;
 
-    fn measure(has_balancer: bool) {
-        let group = BalancedGroup::start("SYNC_FLUSH");
-        let namesrv = if has_balancer { &group.external } else { &group.namesrv.addr };
-        let cases = [Client::Java5, Client::Java4, Client::Go];
-        // The clients' default, which the drivers would raise.
-        let start =
-            |client| flood(&group.scene, client, namesrv, "timeout=3000", "threads=1 pause=10");
-        let producers = cases.map(start);
-        let mut gaps = cases.map(|_| Vec::new());
+    const CLIENTS: [Client; 3] = [Client::Java5, Client::Java4, Client::Go];
+    /// The clients' default, which the drivers would raise.
+    const DEFAULTS: &str = "timeout=3000";
+
+    fn one_thread(scene: &Scene, client: Client, namesrv: &str) -> Driver {
+        flood(scene, client, namesrv, DEFAULTS, "threads=1 pause=10")
+    }
+
+    /// Like a web server: 50 sends a second, which do not wait for each other.
+    fn many_threads(scene: &Scene, client: Client, namesrv: &str) -> Driver {
+        let mut driver = flood(scene, client, namesrv, DEFAULTS, "threads=1 pause=1500");
+        for nth in 1..100 {
+            let pace = format!("threads=1 pause={}", 1500 + 11 * nth);
+            driver.run(&format!("flood p topic={TOPIC} prefix={client:?}-{nth}- {pace}"));
+        }
+        driver
+    }
+
+    /// Prints the longest gap between two of the events `word` after each loss.
+    fn measure(group: &BalancedGroup, drivers: &[Driver; 3], word: &str) {
+        let mut gaps = CLIENTS.map(|_| Vec::new());
         for _ in 0..number("FAILOVER").unwrap_or(10) {
-            wait_sent(&producers);
-            let lost = group.lose_leader(&producers);
-            for (producer, gaps) in producers.iter().zip(&mut gaps) {
-                gaps.push(longest_gap(&producer.events("sent"), lost).as_millis());
+            wait_events(drivers, word);
+            let lost = group.lose_leader(drivers, word);
+            for (driver, gaps) in drivers.iter().zip(&mut gaps) {
+                gaps.push(longest_gap(&driver.events(word), lost).as_millis());
             }
         }
-        for ((producer, gaps), client) in producers.iter().zip(gaps).zip(cases) {
-            let (sent, failed) = (producer.event_count("sent"), producer.event_count("lost"));
-            println!("{client:?}: {sent} sent, {failed} failed, gaps in ms: {gaps:?}");
+        for ((driver, gaps), client) in drivers.iter().zip(gaps).zip(CLIENTS) {
+            let (count, failed) = (driver.event_count(word), driver.event_count("lost"));
+            println!("{client:?}: {count} {word}, {failed} failed, gaps in ms: {gaps:?}");
         }
     }
 
-    #[test]
-    #[ignore = "a long measurement; `./test figures` runs it"]
-    fn with_the_balancer() {
-        measure(true);
+    fn measure_sends(has_balancer: bool, start: fn(&Scene, Client, &str) -> Driver) {
+        let group = BalancedGroup::start("SYNC_FLUSH");
+        let namesrv = if has_balancer { &group.external } else { &group.namesrv.addr };
+        measure(&group, &CLIENTS.map(|client| start(&group.scene, client, namesrv)), "sent");
     }
 
     #[test]
     #[ignore = "a long measurement; `./test figures` runs it"]
-    fn without_the_balancer() {
-        measure(false);
+    fn one_thread_with_the_balancer() {
+        measure_sends(true, one_thread);
+    }
+
+    #[test]
+    #[ignore = "a long measurement; `./test figures` runs it"]
+    fn many_threads_with_the_balancer() {
+        measure_sends(true, many_threads);
+    }
+
+    #[test]
+    #[ignore = "a long measurement; `./test figures` runs it"]
+    fn one_thread_without_the_balancer() {
+        measure_sends(false, one_thread);
+    }
+
+    #[test]
+    #[ignore = "a long measurement; `./test figures` runs it"]
+    fn consumers_with_the_balancer() {
+        let group = BalancedGroup::start("SYNC_FLUSH");
+        let _producer = one_thread(&group.scene, Client::Java5, &group.external);
+        let consumers = CLIENTS.map(|client| {
+            let mut driver = Driver::start(&group.scene, client, &group.external);
+            driver.run(&format!("consumer c group={client:?} topic={TOPIC} kind=concurrent"));
+            driver
+        });
+        measure(&group, &consumers, "got");
     }
 }
