@@ -5,9 +5,11 @@
 
 use std::borrow::Cow;
 
+use ::hmac::{Hmac, Mac as _};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use ring::hmac;
+use sha1::Sha1;
 use skua_protocol::Command;
 use subtle::ConstantTimeEq;
 
@@ -31,8 +33,9 @@ const VERSION_V4_9_3: i32 = 399;
 /// A secret in the form for signing.
 #[derive(Clone)]
 pub struct SigningKey {
-    /// For the signature of all clients. They use this algorithm.
-    signature: hmac::Key,
+    /// For the signature of all clients. They use this algorithm. `ring` would need five times as
+    /// long, because its SHA-1 does not use the processor's instructions.
+    signature: Hmac<Sha1>,
     /// For proofs between Skua's servers and tools.
     mac: hmac::Key,
     pub(crate) id: PasswordId,
@@ -121,10 +124,10 @@ struct ExpectedSignature {
 
 impl SigningKey {
     pub fn new(secret: &str) -> Self {
-        let key = |algorithm| hmac::Key::new(algorithm, secret.as_bytes());
-        let (mac, mut id) = (key(hmac::HMAC_SHA256), [0; 8]);
+        let signature = Hmac::new_from_slice(secret.as_bytes()).expect("HMAC takes any key");
+        let (mac, mut id) = (hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes()), [0; 8]);
         id.copy_from_slice(&hmac::sign(&mac, b"password id").as_ref()[..8]);
-        Self { signature: key(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY), mac, id: PasswordId(id) }
+        Self { signature, mac, id: PasswordId(id) }
     }
 
     /// Returns the value of [`SIGNATURE_FIELD`] for this request and secret.
@@ -150,8 +153,8 @@ impl SigningKey {
 
     /// Returns true if `signature` is the HMAC-SHA1 of `text` in hexadecimal digits.
     pub(crate) fn verify_text(&self, text: &str, signature: &str) -> bool {
-        let expected = hmac::sign(&self.signature, text.as_bytes());
-        let expected: String = expected.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+        let expected = self.signature.clone().chain_update(text).finalize().into_bytes();
+        let expected: String = expected.iter().map(|byte| format!("{byte:02x}")).collect();
         expected.as_bytes().ct_eq(signature.to_ascii_lowercase().as_bytes()).into()
     }
 
@@ -180,7 +183,7 @@ impl SigningKey {
                 a.encode_utf16().cmp(b.encode_utf16())
             }
         });
-        let mut content = hmac::Context::with_key(&self.signature);
+        let mut content = self.signature.clone();
         // The rest of the mark that the text must still contain; `None` if the text starts
         // differently.
         let mut mark = Some(BINDING_PREFIX.as_bytes());
@@ -193,7 +196,8 @@ impl SigningKey {
         mark = mark.and_then(|mark| rest_of(mark, &request.body));
         let signed =
             if mark == Some(&[]) { SignatureCoverage::Bound } else { SignatureCoverage::Values };
-        ExpectedSignature { signature: BASE64_STANDARD.encode(content.sign()), signed }
+        let signature = BASE64_STANDARD.encode(content.finalize().into_bytes());
+        ExpectedSignature { signature, signed }
     }
 }
 
