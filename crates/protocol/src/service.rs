@@ -99,6 +99,9 @@ impl ServiceOutcome {
     }
 }
 
+/// The unanswered requests after which a server stops reading a connection.
+pub const REQUESTS_IN_FLIGHT_MAX: usize = 16_384;
+
 /// See [`Service::prefetch`].
 pub type Prefetch = Box<dyn FnOnce() + Send>;
 

@@ -2,6 +2,7 @@
 
 use skua_protocol::frame::FRAME_LEN_MAX;
 use skua_protocol::memory::MemoryBudget;
+use skua_protocol::service::REQUESTS_IN_FLIGHT_MAX;
 
 use crate::pool::MemoryPools;
 
@@ -70,7 +71,7 @@ impl TransportLimits {
         Self {
             connections_max: budget.connections(),
             frame_len_max: FRAME_LEN_MAX,
-            requests_in_flight_max: 16_384,
+            requests_in_flight_max: REQUESTS_IN_FLIGHT_MAX,
             request_bytes_in_flight_max: budget.long_requests() / 4,
             answer_bytes_queued_max: 1 << 20,
             outgoing_bytes_queued_max: budget.pushes() / 4,

@@ -34,8 +34,8 @@ const RETRY_DELAY_MS: i64 = 50;
 const APPLY_POLL_INTERVAL_MS: i64 = 10;
 /// Longest wait for the answer, in addition to the poll time of the request.
 const RESPONSE_TIMEOUT_MS: i64 = 10_000;
-/// Half of the unanswered requests after which the master stops reading a connection.
-const FORWARDED_POLLS_MAX: u64 = 8192;
+/// Leaves room for other requests in the connection to the master.
+const FORWARDED_POLLS_MAX: u64 = skua_protocol::service::REQUESTS_IN_FLIGHT_MAX as u64 / 2;
 
 /// Returns true if a slave of this broker, or a member of its Raft group, is connected from `host`.
 pub fn has_replica_at(broker: &Broker, host: IpAddr) -> bool {
