@@ -206,7 +206,9 @@ impl Broker {
             sums.popping_clients = popping.map(|member| member.client_id.to_string()).collect();
         }
         sums.subscriptions = group.members.differing_subscriptions();
-        sums.shared_client_ids = group.members.shared_client_ids();
+        if !self.settings.merges_connections() {
+            sums.shared_client_ids = group.members.shared_client_ids();
+        }
         sums.is_changing = group.members.has_changed_since(now.plus(-self.lasting_ms()));
         if !self.is_master() {
             return;

@@ -29,6 +29,12 @@ impl LiveSettings {
         self.current.load()
     }
 
+    /// Whether all connections with one client id are one consumer. That holds behind a balancer,
+    /// because a consumer reaches a new master through it, and still at the address of the former slave.
+    pub(crate) fn merges_connections(&self) -> bool {
+        self.load().broker.external_master_addr.as_ref().is_some_and(|addr| !addr.is_empty())
+    }
+
     /// Replaces the settings without saving them. `change` may run more than once.
     pub(crate) fn replace_with(&self, change: impl FnMut(&Arc<Settings>) -> Settings) {
         self.current.rcu(change);

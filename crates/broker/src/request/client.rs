@@ -232,12 +232,18 @@ pub(crate) fn unregister(call: &RequestContext<'_>, request: Command) -> Handler
         broker.producers.unregister(&group, peer.id());
     }
     if let Some(group) = header.consumer_group {
-        broker.consumers.unregister(
-            &group,
-            peer.id(),
-            broker.clients().notifies_group(&group),
-            now,
-        );
+        let mut connections = vec![peer.id()];
+        if broker.settings.merges_connections()
+            && let Some(group) = broker.consumers.get(&group)
+        {
+            // Another user must not remove a consumer by naming its id.
+            let user = request.fields.get(ACCESS_KEY).filter(|_| broker.authorizer.is_enabled());
+            let members = group.members.all().into_iter();
+            let own = members.filter(|it| *it.client_id == *header.client_id);
+            connections.extend(own.filter(|it| it.user.as_deref() == user).map(|it| it.peer.id()));
+        }
+        let notify = broker.clients().notifies_group(&group);
+        connections.into_iter().for_each(|it| broker.consumers.unregister(&group, it, notify, now));
         broker.clients().send_notices(now);
     }
     Ok(Command::success())
@@ -295,10 +301,8 @@ pub(crate) fn list(call: &RequestContext<'_>, request: Command) -> HandlerResult
         _ => group.members.sharing_queues(),
     };
     let mut ids = Vec::from_iter(members.iter().map(|it| &*it.client_id));
-    // A consumer reaches a new master twice: through the balancer, and at its address as a slave. It
-    // would take only one of its two shares of the queues.
-    if call.broker.settings().broker.external_master_addr.as_ref().is_some_and(|it| !it.is_empty())
-    {
+    // A consumer that is listed twice takes only one of its two shares of the queues.
+    if call.broker.settings.merges_connections() {
         ids.sort_unstable();
         ids.dedup();
     }
@@ -363,12 +367,12 @@ mod balancer_tests {
     use crate::test_peer::TestPeer;
 
     #[test]
-    fn behind_a_balancer_two_connections_of_a_consumer_count_once() {
+    fn behind_a_balancer_two_connections_of_a_consumer_count_once_and_leave_together() {
         let body = r#"{"clientID":"twice","producerDataSet":[],"consumerDataSet":[{"groupName":"g",
             "consumeType":"CONSUME_PASSIVELY","messageModel":"CLUSTERING",
             "consumeFromWhere":"CONSUME_FROM_LAST_OFFSET","subscriptionDataSet":[]}]}"#;
         let heartbeat = Command::raw_request(RequestCode::HeartBeat, ExtFields::new());
-        for (conf, listed) in [("", 2), ("externalMasterAddr=127.0.0.1:20911\n", 1)] {
+        for (conf, listed) in [("", [2, 1]), ("externalMasterAddr=127.0.0.1:20911\n", [1, 0])] {
             let test = TestBroker::with(conf);
             let peers = [8, 9].map(TestPeer::new);
             for peer in &peers {
@@ -376,8 +380,15 @@ mod balancer_tests {
             }
             let mut fields = ExtFields::new();
             fields.push("consumerGroup", "g");
-            let answer = test.raw(RequestCode::GetConsumerListByGroup as i32, fields, "");
-            assert_eq!(String::from_utf8_lossy(&answer.body).matches("twice").count(), listed);
+            let count = |fields: &ExtFields| {
+                let list = test.raw(RequestCode::GetConsumerListByGroup as i32, fields.clone(), "");
+                String::from_utf8_lossy(&list.body).matches("twice").count()
+            };
+            let before = count(&fields);
+            fields.push("clientID", "twice");
+            let unregister = Command::raw_request(RequestCode::UnregisterClient, fields.clone());
+            drop(test.start(&peers[1], unregister));
+            assert_eq!([before, count(&fields)], listed, "{conf}");
         }
     }
 }
