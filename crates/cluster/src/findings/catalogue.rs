@@ -219,6 +219,22 @@ catalogue! {
         ],
         help: "docs/help/cannot-connect.md",
     }
+    BALANCER_DIFFERS = "balancer-differs", Broker, [Warning] {
+        label: ["balancer differs from the master's", "负载均衡器地址与主节点不同"],
+        risk: [
+            "{of} does not name the balancer of its master",
+            "{of} 配置的负载均衡器地址与其主节点不同",
+        ],
+        why: [
+            "It has `{own}`, but its master has `{master}`. The route changes if it becomes master, and some queues can then be without a consumer for two minutes.",
+            "它的配置是 `{own}`，而主节点的配置是 `{master}`。它成为主节点时路由会改变，部分队列可能在两分钟内没有消费者。",
+        ],
+        advice: [
+            "Give all brokers of this name the same externalMasterAddr.",
+            "请为所有同名 Broker 配置相同的 externalMasterAddr。",
+        ],
+        help: "docs/run/balancer.md#set-it-up",
+    }
     BROKER_GONE = "broker-gone", Broker, [Critical, Warning] {
         label: ["broker is gone", "Broker 已离线"],
         risk: ["{of} takes no new messages", "{of} 无法接收新消息"],

@@ -397,8 +397,21 @@ impl<'a> HealthRules<'a> {
 
     fn broker(&mut self, broker: &BrokerSnapshot) {
         let is_asked_from_afar = self.snapshot.name_servers.iter().any(|it| !is_loopback(&it.addr));
-        if is_asked_from_afar && is_loopback(&broker.addr) {
+        let balancer_of =
+            |broker: &BrokerSnapshot| broker.answer.as_ref().ok()?.balancer().map(str::to_owned);
+        let balancer = balancer_of(broker);
+        // Each machine of clients has its own balancer.
+        let is_balancer = balancer.as_ref() == Some(&broker.addr);
+        if is_asked_from_afar && is_loopback(&broker.addr) && !is_balancer {
             self.add_for(&ADDRESS_LOOPBACK, broker);
+        }
+        let master = self.snapshot.members(&broker.key.name).find(|it| it.is_master());
+        if let Some((own, of_master)) = balancer.zip(master.and_then(balancer_of))
+            && own != of_master
+        {
+            self.add_for(&BALANCER_DIFFERS, broker)
+                .with("own", TemplateValue::plain(format!("externalMasterAddr={own}")))
+                .with("master", TemplateValue::plain(format!("externalMasterAddr={of_master}")));
         }
         let answer = match &broker.answer {
             Ok(answer) => answer,

@@ -247,6 +247,19 @@ fn an_address_that_clients_cannot_reach_is_told() {
 }
 
 #[test]
+fn all_members_need_the_same_balancer_which_may_be_local() {
+    let mut snapshot = healthy();
+    set(at(&mut snapshot, 0), "externalMasterAddr", "127.0.0.1:20911");
+    set(at(&mut snapshot, 1), "externalMasterAddr", "");
+    let finding = one(&snapshot);
+    assert_eq!((finding.code(), &*finding.of()), ("balancer-differs", "a:1"));
+    set(at(&mut snapshot, 1), "externalMasterAddr", "127.0.0.1:20911");
+    // The second port of a name server gives this address.
+    snapshot.brokers[0].addr = "127.0.0.1:20911".into();
+    assert_eq!(told(&snapshot), []);
+}
+
+#[test]
 fn slaves_without_a_master_are_told_once() {
     let mut snapshot = healthy();
     snapshot.brokers.remove(0);

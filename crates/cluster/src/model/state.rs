@@ -183,6 +183,11 @@ impl BrokerState {
         (!self.config.is_empty()).then(|| bucket.trim_end_matches('/'))
     }
 
+    /// `externalMasterAddr`. It is empty without a balancer, and `None` if the settings are unknown.
+    pub fn balancer(&self) -> Option<&str> {
+        (!self.config.is_empty()).then(|| self.setting("externalMasterAddr").unwrap_or_default())
+    }
+
     /// The use of the disk with its limits. If the broker does not tell them, they come from its
     /// settings and from `growth`.
     pub fn retention(&self) -> Option<RetentionState> {
