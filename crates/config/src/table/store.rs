@@ -350,7 +350,7 @@ config_table! {
     needless open "scheduleAsyncDeliverMaxPendingLimit": i32 = 2000;
     /// Attempts to deliver a delayed message before its level waits.
     needless open "scheduleAsyncDeliverMaxResendNum2Blocked": i32 = 3;
-    /// Not a key of RocketMQ: bytes of a replicated commit log that are read per second to find damage early. A message counts as at least 512 bytes. With 0, only the bytes that somebody reads are checked.
+    /// Not a key of RocketMQ: bytes of a replicated commit log that are read per second to find damage early. A message counts as at least 512 bytes, and opening the file of a queue as 64 KiB. With 0, only the bytes that somebody reads are checked.
     live open scrub_bytes_per_second "scrubBytesPerSecond": i32 = 1_048_576, in 0..=INT_MAX;
     /// Searches batch consume queues with a cache.
     needless open "searchBcqByCacheEnable": bool = true;

@@ -18,6 +18,7 @@ mod put;
 mod queue;
 mod recent;
 mod repair;
+mod scrub;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::ops::Range;
@@ -56,6 +57,7 @@ pub use load::QueueLoadCallback;
 pub(crate) use load::bisect;
 pub(crate) use queue::ConsumeQueue;
 pub(crate) use recent::RecentQueues;
+pub(crate) use scrub::QueueScrub;
 
 const SHARD_COUNT: usize = 64;
 /// Owner number of a queue without files.

@@ -8,9 +8,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use skua_protocol::QueueId;
 use skua_protocol::blocking::block_in_place;
-use skua_protocol::names::SCHEDULE_TOPIC;
 use skua_protocol::record::{MAGIC_END_OF_FILE, MAGIC_V1, PeekedRecord, Record, RecordError, next};
 use skua_protocol::sync::lock;
 
@@ -100,38 +98,6 @@ impl ConsumeQueues {
             unrepairable.extend(wrong.iter().map(|entry| (queue.owner, entry.queue_offset.0)));
         }
         Ok(changed)
-    }
-
-    /// Compares an intact record with its entry, if the queue is loaded. A read cannot notice a
-    /// wrong tags code, because its filter then skips the record.
-    pub(crate) fn check_entry(&self, record: &Record<'_>) -> DiskResult<()> {
-        let queue = self.get_loaded(record.topic(), QueueId(record.queue_id() as u32));
-        let queue = queue.filter(|queue| !queue.is_batch() && gets_queue_entry(record.sys_flag()));
-        let entry = self.entry_of(record, record.physical_offset() as u64);
-        let Some((queue, (index, right))) = queue.zip(entry) else { return Ok(()) };
-        let is_in_file = {
-            let state = queue.state();
-            (queue.min()..queue.max() - state.unwritten as u64).contains(&index)
-        };
-        let read = || {
-            self.slot(&queue, index).or_else(|_| {
-                self.restore_files(&queue, index..index + 1)?;
-                self.slot(&queue, index)
-            })
-        };
-        // The entry may have expired meanwhile.
-        let Some(Ok(slot)) = is_in_file.then(read) else { return Ok(()) };
-        let is_wrong = if (slot.physical_offset, slot.size) == (right.physical_offset, right.size) {
-            // Delivery times depend on the delay levels, which may have changed.
-            slot != right && !slot.at(index).has_extension() && record.topic() != SCHEDULE_TOPIC
-        } else {
-            // The record may belong to an earlier topic of the same name.
-            self.matches_record(&queue, index).is_ok_and(|matches| !matches)
-        };
-        if is_wrong {
-            self.heal_entries(&queue, &[slot.at(index)])?;
-        }
-        Ok(())
     }
 
     /// Gives the files with these entries their length again, after they were deleted or shortened.
@@ -295,7 +261,11 @@ impl ConsumeQueues {
     }
 
     /// Returns queue offset and entry of a record.
-    fn entry_of(&self, record: &Record<'_>, offset: u64) -> Option<(u64, RawQueueEntry)> {
+    pub(super) fn entry_of(
+        &self,
+        record: &Record<'_>,
+        offset: u64,
+    ) -> Option<(u64, RawQueueEntry)> {
         let index = u64::try_from(record.queue_offset())
             .ok()
             .filter(|at| *at <= super::QUEUE_OFFSET_MAX)?;

@@ -11,6 +11,7 @@ use skua_protocol::sync::lock;
 use super::Store;
 use crate::checkpoint::CheckpointFile;
 use crate::commit_log::{CommitLog, FETCH_BYTES_MAX, LogHealth, RepairResult};
+use crate::consume_queue::QueueScrub;
 use crate::disk::{BlockingMode, Disk, DiskResult};
 use crate::error::OpenError;
 use crate::handles::FileHandleCache;
@@ -22,7 +23,7 @@ const TAIL_CHECKSUM_BYTES_MAX: u64 = 1 << 30;
 const REPAIRS_PER_ROUND_MAX: usize = 64;
 /// A pass begins no sooner than this many rounds after the one before.
 const SCRUB_INTERVAL_ROUNDS_MIN: u64 = 10;
-/// A record counts as at least this many bytes, because its queue entry is read, too.
+/// A record counts as at least this many bytes, because small records need more CPU time.
 const RECORD_COST_BYTES_MIN: u64 = 512;
 /// The most damaged records that are counted.
 const DAMAGED_RECORDS_MAX: usize = 10_000;
@@ -44,6 +45,8 @@ pub(crate) struct ScrubProgress {
     retry_at: u64,
     /// Offsets of damaged records that could not be healed.
     records: BTreeSet<u64>,
+    /// The queue entries of the records that this pass has read.
+    entries: QueueScrub,
 }
 
 impl ScrubProgress {
@@ -148,13 +151,15 @@ impl Store {
         scrub.rounds += 1;
         scrub.end = scrub.end.min(self.settled());
         while scrub.at < scrub.end && scrub.debt < bytes && !self.is_closing() {
-            let (from, mut records) = (scrub.at, 0);
+            let (from, mut records, mut cost) = (scrub.at, 0, 0);
+            let mut entries = std::mem::take(&mut scrub.entries);
             let stepped = scrub.step(&self.log, &mut |record| {
                 records += 1;
-                self.queues.check_entry(record)
+                entries.add(&self.queues, record).map(|bytes| cost += bytes)
             });
+            scrub.entries = entries;
             let read = scrub.at.saturating_sub(from).min(FETCH_BYTES_MAX as u64);
-            scrub.debt += read.max(records * RECORD_COST_BYTES_MIN);
+            scrub.debt += cost + read.max(records * RECORD_COST_BYTES_MIN);
             match stepped {
                 Ok(()) => self.log.add_checksums(from..scrub.at, || self.settled())?,
                 Err(cause) if cause.is_temporary() => return Err(cause),
@@ -166,8 +171,12 @@ impl Store {
             }
             self.damaged_records.store(scrub.records.len(), Ordering::Relaxed);
         }
+        // The loop above has left a share only at the end of the log.
+        while !scrub.entries.is_done() && scrub.debt < bytes && !self.is_closing() {
+            scrub.debt += scrub.entries.finish_one(&self.queues)?;
+        }
         scrub.debt = scrub.debt.saturating_sub(bytes);
-        if scrub.at >= scrub.end {
+        if scrub.at >= scrub.end && scrub.entries.is_done() {
             scrub.pause =
                 SCRUB_INTERVAL_ROUNDS_MIN.saturating_sub(std::mem::take(&mut scrub.rounds));
         }

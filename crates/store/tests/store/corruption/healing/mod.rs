@@ -408,6 +408,38 @@ fn a_record_that_expires_while_the_scrub_fetches_it_does_not_count_as_damaged() 
 }
 
 #[test]
+fn the_scrub_of_many_queues_has_few_disk_calls_and_finds_a_wrong_tags_code() {
+    const MANY_QUEUES: u32 = 200;
+    const ENTRIES: u32 = 20;
+    let disk = SimDisk::new(0);
+    let options = StoreOptions {
+        commit_log_file_size: FileSize::Exactly(1 << 20),
+        consume_queue_file_size: FileSize::Exactly(2000),
+        ..small_options()
+    };
+    let store = Store::open(options, Arc::new(disk.clone()), NOW).expect("it opens");
+    for nth in 0..MANY_QUEUES * ENTRIES {
+        store.append(&message("Topic", nth % MANY_QUEUES, b"x"), NOW).expect("stored");
+    }
+    while store.dispatch() > 0 {}
+    store.flush_now().expect("flushed");
+    store.scrub(0).expect("summed");
+    let (last, whole) = (MANY_QUEUES - 1, consume(&store, MANY_QUEUES - 1, false));
+    let file = PathBuf::from(format!("/store/consumequeue/Topic/{last}/{:020}", 0));
+    disk.damage(&file, 3 * 20 + 19, &[0xff]);
+
+    let mut calls = Vec::new();
+    for _ in 0..20 {
+        disk.take_work();
+        store.scrub(1 << 20).expect("checked");
+        calls.push(disk.take_work().calls);
+    }
+    // A slow disk has 150 operations a second.
+    assert!(calls.iter().all(|calls| *calls < 150), "{calls:?}");
+    assert!(consume(&store, last, true) == whole);
+}
+
+#[test]
 fn a_short_file_without_checksums_does_not_stop_the_start() {
     let disk = SimDisk::new(0);
     let brokers = Brokers { mode: Mode::Pair, disks: vec![disk.clone()], network: Arc::default() };
