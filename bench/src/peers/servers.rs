@@ -21,6 +21,8 @@ use crate::warm_up::WarmUp;
 use crate::workload::{Load, Workload};
 
 const WARM_UP_SAMPLE_SECONDS: u32 = 3;
+/// Kafka is slow for some seconds after it was frozen.
+const WARM_UP_AFTER_THAW_SECONDS: u32 = 8;
 const KAFKA_CLUSTER_ID: &str = "c2t1YS1iZW5jaC1rYWZrYQ";
 /// The long time limits keep Kafka from moving partitions after its servers were frozen. With -1,
 /// the kernel chooses the size of a socket's buffers, as it does for the other servers.
@@ -38,6 +40,7 @@ pub(super) struct Peer {
     /// One process for all runs, so that the JVM of Kafka's client stays warm too.
     generator: BackgroundLoad,
     servers: Vec<Process>,
+    has_jvm: bool,
     _scene: Scene,
 }
 
@@ -98,6 +101,7 @@ impl Peer {
         let client =
             "-Xms1g -Xmx1g -XX:+UseParallelGC -Dorg.slf4j.simpleLogger.log.org.apache=error";
         let mut peer = Self::of(java(client, "Produce"), &ports, servers, scene);
+        peer.has_jvm = true;
         // The start of the servers must not use up the time for the warm-up.
         peer.send(work, 0, 1);
         let pids = [peer.pids(), vec![peer.generator.id()]].concat();
@@ -113,7 +117,7 @@ impl Peer {
 
     fn of(mut generator: Command, ports: &[u16], servers: Vec<Process>, _scene: Scene) -> Self {
         generator.arg(list(ports, |_, port| format!("127.0.0.1:{port}")));
-        Self { generator: BackgroundLoad::started(generator), servers, _scene }
+        Self { generator: BackgroundLoad::started(generator), servers, has_jvm: false, _scene }
     }
 
     fn pids(&self) -> Vec<u32> {
@@ -128,6 +132,9 @@ impl Peer {
         self.servers.iter().for_each(Process::thaw);
         if work.setup.is_raft() {
             thread::sleep(ELECTION_WAIT);
+        }
+        if self.has_jvm {
+            self.send(work, 0, WARM_UP_AFTER_THAW_SECONDS);
         }
         touch(work, args);
         let report = self.send(work, args.warm_up, args.seconds);
