@@ -19,7 +19,6 @@ use super::context::RequestContext;
 use super::lock;
 use crate::broker::Broker;
 use crate::error::RequestError;
-use crate::role::Role;
 use crate::runtime::RpcError;
 use crate::tables::{METADATA_POSITION_FIELD, REWIND_POSITION_FIELD};
 
@@ -34,6 +33,9 @@ const RETRY_DELAY_MS: i64 = 50;
 const APPLY_POLL_INTERVAL_MS: i64 = 10;
 /// Longest wait for the answer, in addition to the poll time of the request.
 const RESPONSE_TIMEOUT_MS: i64 = 10_000;
+/// The same after another broker has become master. An answer may be under way then. But a lost
+/// machine never answers, and the client needs time to repeat its request.
+const FORMER_MASTER_TIMEOUT_MS: i64 = 250;
 /// Leaves room for other requests in the connection to the master.
 const FORWARDED_POLLS_MAX: u64 = skua_protocol::service::REQUESTS_IN_FLIGHT_MAX as u64 / 2;
 
@@ -148,14 +150,19 @@ async fn call_master(
         let pause_ms = match broker.master_address() {
             Some(master) => {
                 let call = broker.runtime.call(&master, request.clone(), timeout_ms as u64);
-                let answer = if takes_over && polls > 0 {
-                    // New messages come to this broker from then on, so the poll begins again here.
-                    match select(call, pin!(broker.wait_for(|it| it.role == Role::Master))).await {
-                        Either::Left((answer, _)) => answer,
-                        Either::Right(_) => continue,
+                let replaced = async {
+                    let is_replaced = || broker.master_address().is_some_and(|it| it != master);
+                    broker.wait_for(|_| is_replaced()).await;
+                    // A takeover has waited for the answers already.
+                    if !takes_over {
+                        broker.clock.sleep(FORMER_MASTER_TIMEOUT_MS).await;
                     }
-                } else {
-                    call.await
+                };
+                let answer = match select(call, pin!(replaced)).await {
+                    Either::Left((answer, _)) => answer,
+                    // New messages come to the new master, so the poll begins again there.
+                    Either::Right(_) if polls > 0 => continue,
+                    Either::Right(_) => Err(RpcError::NoAnswer("it has been replaced".into())),
                 };
                 match answer {
                     Ok(answer) if answer.fields.get(NOT_ACCEPTED_FIELD).is_none() => {

@@ -2,8 +2,8 @@
 //! members that find each other while DNS is out of date.
 
 use skua_protocol::RequestCode as Code;
-use skua_protocol::ResponseCode::Success;
-use skua_sim::scenario::{Scenario, Server, request, scenario};
+use skua_protocol::ResponseCode::{Success, SystemError};
+use skua_sim::scenario::{Scenario, Server, message, request, scenario};
 
 use super::TOPIC;
 
@@ -92,6 +92,22 @@ fn a_preferred_leader_that_stops_forwards_for_a_client_that_sends_seldom() {
         producer.wait_sent(8);
         producer.check(&group.leader());
         assert_eq!(producer.failures(), [""; 0]);
+    });
+}
+
+#[test]
+fn a_follower_does_not_wait_for_a_silent_leader_that_has_been_replaced() {
+    scenario(|sim| {
+        let group = sim.raft_group(3, "");
+        let leader = group.leader();
+        let [follower, _] = group.others(&leader);
+        follower.wait_send(TOPIC);
+        leader.freeze(20_000, || {
+            // The leader may have stored the message, so only the client may repeat it.
+            let answer = follower.call_within(2000, message(TOPIC, 0, "under way", ""));
+            assert_eq!(answer.map(|it| it.code), Some(SystemError as i32));
+            assert_eq!(follower.send(TOPIC), Success);
+        });
     });
 }
 
