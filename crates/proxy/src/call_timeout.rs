@@ -66,13 +66,15 @@ impl FailureDetector {
     }
 
     /// Calls a server and watches the time. Runs `when_late` if the call is late and no long poll.
-    pub(crate) async fn call(
+    /// A late call ends as if its connection had closed, when `is_replaced` says so.
+    pub(crate) async fn call<IsReplaced: Future<Output = bool>>(
         &self,
         client: &RpcClient,
         addr: &str,
         request: Command,
         CallTimeout { poll_ms, answer_ms }: CallTimeout,
         when_late: impl FnOnce(),
+        is_replaced: impl Fn() -> IsReplaced,
     ) -> Result<Command, CallError> {
         let poll = Duration::from_millis(poll_ms);
         let probe_from = Some(self.runtime.instant() + poll + ABANDONED_CALL_THRESHOLD);
@@ -86,7 +88,15 @@ impl FailureDetector {
                 if poll_ms == 0 {
                     when_late();
                 }
-                call.await
+                loop {
+                    if let Ok(answer) = self.runtime.timeout(PROBE_INTERVAL, &mut call).await {
+                        break answer;
+                    }
+                    if is_replaced().await {
+                        let cause = "another broker has become master".into();
+                        break Err(CallError::Closed { addr: addr.to_owned(), cause });
+                    }
+                }
             }
         };
         unanswered.probe_from = None;

@@ -292,7 +292,10 @@ impl ClusterState {
                         return Command::error(ResponseCode::SystemBusy, why);
                     }
                     let when_late = || self.directory.has_failed(name);
-                    let answer = silence.call(client, addr, request.clone(), wait, when_late).await;
+                    let is_replaced = || self.directory.is_replaced(name, addr);
+                    let request = request.clone();
+                    let answer = silence.call(client, addr, request, wait, when_late, is_replaced);
+                    let answer = answer.await;
                     if let (Some(demanded), Ok(answer)) = (&self.demanded, &answer)
                         && let Some(refusal) = demanded.refusal(name, answer)
                     {

@@ -179,6 +179,16 @@ impl BrokerDirectory {
         !masters.is_empty() && masters.iter().all(|addr| self.silent_brokers.is_silent(addr))
     }
 
+    /// Whether `addr` is no longer the master of `broker`, and another address is. Asks the name
+    /// servers first if `addr` is silent.
+    pub(crate) async fn is_replaced(&self, broker: &str, addr: &str) -> bool {
+        if self.silent_brokers.is_silent(addr) {
+            self.refresh().await;
+        }
+        let masters = self.masters(broker);
+        !masters.is_empty() && masters.iter().all(|master| **master != *addr)
+    }
+
     /// The addresses of all masters.
     fn all_masters(&self) -> BTreeSet<Arc<str>> {
         if let Some(member) = self.member.get().and_then(Weak::upgrade) {
@@ -221,7 +231,8 @@ impl BrokerDirectory {
             let timeout_ms = NAME_SERVER_TIMEOUT.answer_ms;
             return Err(CallError::Timeout { addr: addr.to_owned(), timeout_ms });
         }
-        self.silent_name_servers.call(&self.client, addr, request, NAME_SERVER_TIMEOUT, || ()).await
+        let (detector, is_replaced) = (&self.silent_name_servers, || async { false });
+        detector.call(&self.client, addr, request, NAME_SERVER_TIMEOUT, || (), is_replaced).await
     }
 
     async fn clusters(&self, name_server: &str) -> Result<ClusterInfo, String> {

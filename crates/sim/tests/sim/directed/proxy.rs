@@ -53,6 +53,17 @@ fn a_silent_broker_costs_one_slow_send_and_is_used_again_when_it_answers() {
 }
 
 #[test]
+fn a_send_to_a_silent_leader_is_repeated_at_the_new_one_before_its_client_gives_up() {
+    scenario(|sim| {
+        let leader = sim.raft_group(3, "").leader();
+        leader.create_topic(TOPIC, 1);
+        let proxy = sim.proxy(TOPIC);
+        sim.until("a send", || proxy.send(TOPIC, QUICK_MS));
+        leader.freeze(20_000, || assert!(proxy.send(TOPIC, CLIENT_MS)));
+    });
+}
+
+#[test]
 fn clients_that_give_up_early_also_find_a_silent_broker() {
     scenario(|sim| {
         let (proxy, silent) = two_masters(sim);
