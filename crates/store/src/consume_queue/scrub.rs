@@ -20,8 +20,12 @@ use crate::error::is_found;
 
 /// The most entries that are compared at a time.
 const RUN_ENTRIES_MAX: u64 = 4096;
-/// Opening a file counts as this many bytes, because it reads about three random pages.
-const OPEN_COST_BYTES: u64 = 64 << 10;
+/// The same for the bytes of their records, because a wrong checksum makes the scrub read these again.
+const RUN_RECORD_BYTES_MAX: u64 = 4 << 20;
+/// A read counts as at least this many bytes, because it is a random one.
+const READ_COST_BYTES_MIN: u64 = 8 << 10;
+/// The same if the file must be opened, which reads about three random pages.
+const OPEN_COST_BYTES_MIN: u64 = 64 << 10;
 
 /// CRC-32 of the two parts of some entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -48,13 +52,17 @@ struct EntryRun {
     queue: Arc<ConsumeQueue>,
     entries: Range<u64>,
     expected: EntryChecksums,
+    record_bytes: u64,
 }
 
 /// The entries that are not compared yet: at most one run for each loaded queue. The methods return
 /// the cost of their reads, in bytes.
 #[derive(Debug, Default)]
 pub(crate) struct QueueScrub {
+    /// By [`ConsumeQueue::owner`].
     runs: BTreeMap<u64, EntryRun>,
+    /// The queues take turns. This one is next.
+    next_owner: u64,
 }
 
 impl QueueScrub {
@@ -75,21 +83,34 @@ impl QueueScrub {
             queue: Arc::clone(&queue),
             entries: index..index,
             expected: EntryChecksums::default(),
+            record_bytes: 0,
         };
         let run = self.runs.entry(queue.owner).or_insert_with(new_run);
         let Range { start, end } = run.entries;
         let fits = index == end
             && end - start < RUN_ENTRIES_MAX
+            && run.record_bytes < RUN_RECORD_BYTES_MAX
             && index < queues.next_file(&queue, start);
         let ended = (!fits).then(|| std::mem::replace(run, new_run()));
         run.entries.end += 1;
+        run.record_bytes += record.size() as u64;
         run.expected.add(entry);
         ended.map_or(Ok(0), |run| run.compare(queues))
     }
 
-    /// Compares the remaining entries of one queue.
-    pub(crate) fn finish_one(&mut self, queues: &ConsumeQueues) -> DiskResult<u64> {
-        self.runs.pop_first().map_or(Ok(0), |(_, run)| run.compare(queues))
+    /// Compares the runs of the next queues, until that has cost `bytes`.
+    pub(crate) fn compare_some(&mut self, queues: &ConsumeQueues, bytes: u64) -> DiskResult<u64> {
+        let mut cost = 0;
+        while cost < bytes {
+            let next = self.runs.range(self.next_owner..).chain(&self.runs).next();
+            let Some(run) = next.map(|(owner, _)| *owner).and_then(|it| self.runs.remove(&it))
+            else {
+                break;
+            };
+            self.next_owner = run.queue.owner + 1;
+            cost += run.compare(queues)?;
+        }
+        Ok(cost)
     }
 }
 
@@ -110,7 +131,8 @@ impl EntryRun {
         let at = start * ENTRY_LEN as u64;
         let mut bytes = vec![0; (end - start) as usize * ENTRY_LEN];
         let is_open = queues.open_file(queue, queues.base(queue, at)).is_some();
-        let mut cost = bytes.len() as u64 + if is_open { 0 } else { OPEN_COST_BYTES };
+        let cost_min = if is_open { READ_COST_BYTES_MIN } else { OPEN_COST_BYTES_MIN };
+        let mut cost = cost_min.max(bytes.len() as u64);
         let read = queues.read(queue, at, &mut bytes, BlockingMode::ForDisk).or_else(|_| {
             queues.restore_files(queue, start..end)?;
             queues.read(queue, at, &mut bytes, BlockingMode::ForDisk)
@@ -132,25 +154,30 @@ impl EntryRun {
             if has_right_locations && !has_tags_code || !written_entries(queue).contains(&index) {
                 continue;
             }
-            // The entry is compared with its own record, because the scrub may have read a record
-            // of an earlier topic with this name.
-            let Ok(matches) = queues.matches_record(queue, index) else { continue };
-            let mut record = Vec::new();
-            if !matches || has_tags_code && has_wrong_tags_code(queues, slot, &mut record) {
+            let matches = || queues.matches_record(queue, index).ok();
+            let Some(matches) = has_right_locations.then_some(true).or_else(matches) else {
+                continue;
+            };
+            if !matches || has_tags_code && has_wrong_tags_code(queues, slot) {
                 queues.heal_entries(queue, &[slot.at(index)])?;
             }
-            cost += record.len() as u64;
+            cost += if matches && !slot.is_blank() { slot.size as u64 } else { 0 };
+            if cost > 4 * RUN_RECORD_BYTES_MAX {
+                // The run is from an earlier topic with this name. These entries get their own run.
+                break;
+            }
         }
         Ok(cost)
     }
 }
 
 /// False if the record cannot be read.
-fn has_wrong_tags_code(queues: &ConsumeQueues, slot: RawQueueEntry, bytes: &mut Vec<u8>) -> bool {
-    let (at, size) = (slot.physical_offset, Some(slot.size as usize));
-    let is_read =
-        !slot.is_blank() && is_found(queues.log.record_at(at, size, bytes)).unwrap_or(false);
-    let right =
-        Record::parse(bytes).ok().filter(|_| is_read).and_then(|it| queues.entry_of(&it, at));
+fn has_wrong_tags_code(queues: &ConsumeQueues, slot: RawQueueEntry) -> bool {
+    let (at, mut bytes) = (slot.physical_offset, Vec::new());
+    let mut read = || is_found(queues.log.record_at(at, Some(slot.size as usize), &mut bytes));
+    if slot.is_blank() || !read().unwrap_or(false) {
+        return false;
+    }
+    let right = Record::parse(&bytes).ok().and_then(|record| queues.entry_of(&record, at));
     right.is_some_and(|(_, right)| right.tags_code != slot.tags_code)
 }

@@ -159,7 +159,8 @@ impl Store {
             });
             scrub.entries = entries;
             let read = scrub.at.saturating_sub(from).min(FETCH_BYTES_MAX as u64);
-            scrub.debt += cost + read.max(records * RECORD_COST_BYTES_MIN);
+            let read = read.max(records * RECORD_COST_BYTES_MIN);
+            scrub.debt += cost + read;
             match stepped {
                 Ok(()) => self.log.add_checksums(from..scrub.at, || self.settled())?,
                 Err(cause) if cause.is_temporary() => return Err(cause),
@@ -170,10 +171,12 @@ impl Store {
                 }
             }
             self.damaged_records.store(scrub.records.len(), Ordering::Relaxed);
+            // A pass can take days, so quiet queues do not wait for its end.
+            scrub.debt += scrub.entries.compare_some(&self.queues, read / 4)?;
         }
         // The loop above has left a share only at the end of the log.
         while !scrub.entries.is_done() && scrub.debt < bytes && !self.is_closing() {
-            scrub.debt += scrub.entries.finish_one(&self.queues)?;
+            scrub.debt += scrub.entries.compare_some(&self.queues, 1)?;
         }
         scrub.debt = scrub.debt.saturating_sub(bytes);
         if scrub.at >= scrub.end && scrub.entries.is_done() {

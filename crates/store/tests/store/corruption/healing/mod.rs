@@ -19,7 +19,7 @@ use skua_store::{
     RepairSource, ReplicaFetchResult, Store, StoreControl, StoreOptions, heal_log,
 };
 
-use crate::common::{NOW, message, small_options};
+use crate::common::{NOW, entries, message, small_options};
 
 /// Not a multiple of the 4096 bytes that have one checksum.
 const FILE: u64 = 10_000;
@@ -437,6 +437,22 @@ fn the_scrub_of_many_queues_has_few_disk_calls_and_finds_a_wrong_tags_code() {
     // A slow disk has 150 operations a second.
     assert!(calls.iter().all(|calls| *calls < 150), "{calls:?}");
     assert!(consume(&store, last, true) == whole);
+}
+
+#[test]
+fn the_scrub_finds_a_wrong_tags_code_of_a_quiet_queue_before_its_pass_ends() {
+    let disk = SimDisk::new(0);
+    let store = Store::open(plain_options(), Arc::new(disk.clone()), NOW).expect("it opens");
+    for nth in 0..500 {
+        store.append(&message("Topic", nth.min(1), &[b'x'; 2000]), NOW).expect("stored");
+    }
+    while store.dispatch() > 0 {}
+    store.flush().expect("flushed");
+    disk.damage(Path::new("/store/consumequeue/Topic/0/00000000000000000000"), 19, &[0xff]);
+    let tags = || entries(&store, "Topic", 0)[0].tags_code;
+    assert_ne!(tags(), tags_code("TagA"));
+    store.scrub(FILE).expect("checked");
+    assert_eq!(tags(), tags_code("TagA"));
 }
 
 #[test]
