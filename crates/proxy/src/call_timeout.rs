@@ -9,6 +9,7 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
+use futures_util::future::select;
 use skua_node::Runtime;
 use skua_node::runtime::{Instant, RpcClient, Task};
 use skua_protocol::Command;
@@ -88,15 +89,14 @@ impl FailureDetector {
                 if poll_ms == 0 {
                     when_late();
                 }
-                loop {
-                    if let Ok(answer) = self.runtime.timeout(PROBE_INTERVAL, &mut call).await {
-                        break answer;
+                let replaced = async {
+                    while !is_replaced().await {
+                        self.runtime.sleep(PROBE_INTERVAL).await;
                     }
-                    if is_replaced().await {
-                        let cause = "another broker has become master".into();
-                        break Err(CallError::Closed { addr: addr.to_owned(), cause });
-                    }
-                }
+                    let cause = "another broker has become master".into();
+                    Err(CallError::Closed { addr: addr.to_owned(), cause })
+                };
+                select(call, pin!(replaced)).await.factor_first().0
             }
         };
         unanswered.probe_from = None;

@@ -44,6 +44,8 @@ pub(crate) struct BrokerDirectory {
 struct KnownMasters {
     /// Addresses of each broker's master, by broker name. There are several if the name servers do not agree.
     masters: BTreeMap<Arc<str>, Vec<Arc<str>>>,
+    /// Those of these addresses that have registered as masters. The others stand in for a missing one.
+    registered: BTreeSet<Arc<str>>,
     /// Names of the brokers of the cluster.
     members: BTreeSet<Arc<str>>,
     /// When a broker could not be reached, by its name.
@@ -57,7 +59,7 @@ impl KnownMasters {
     fn take(&mut self, own: &str, answers: Vec<Result<ClusterInfo, String>>) {
         let (mut masters, mut members) = (BTreeMap::<_, Vec<Arc<str>>>::new(), BTreeSet::new());
         let (mut clusters, mut errors) = (BTreeSet::new(), Vec::new());
-        let mut has_answer = false;
+        let (mut has_answer, mut registered) = (false, BTreeSet::new());
         for answer in answers {
             let info = match answer {
                 Ok(info) => info,
@@ -69,7 +71,8 @@ impl KnownMasters {
             has_answer = true;
             for (name, broker) in info.broker_addr_table {
                 // The master has the smallest id. Without a master, another member knows who is next.
-                let Some(addr) = broker.broker_addrs.into_values().next() else { continue };
+                let Some((id, addr)) = broker.broker_addrs.into_iter().next() else { continue };
+                registered.extend((id == 0).then(|| Arc::from(&*addr)));
                 let known: &mut Vec<Arc<str>> = masters.entry(name.into()).or_default();
                 if known.iter().all(|known| **known != *addr) {
                     known.push(addr.into());
@@ -101,7 +104,7 @@ impl KnownMasters {
                 )
             }
         });
-        (self.masters, self.members) = (masters, members);
+        (self.masters, self.registered, self.members) = (masters, registered, members);
     }
 }
 
@@ -186,7 +189,9 @@ impl BrokerDirectory {
             self.refresh().await;
         }
         let masters = self.masters(broker);
-        !masters.is_empty() && masters.iter().all(|master| **master != *addr)
+        let is_master =
+            |it: &Arc<str>| self.member.get().is_some() || self.known().registered.contains(it);
+        masters.iter().any(is_master) && masters.iter().all(|master| **master != *addr)
     }
 
     /// The addresses of all masters.
@@ -328,5 +333,8 @@ mod tests {
         assert_eq!(known.members, [Arc::from("a"), Arc::from("b")].into());
         known.take("C", vec![Err("refused".into())]);
         assert_eq!(known.masters["a"].len(), 2);
+        assert_eq!(known.registered.len(), 2);
+        known.take("C", vec![Ok(info("C", "a", &[(1, "slave")]))]);
+        assert_eq!((known.masters["a"].len(), known.registered.len()), (1, 0));
     }
 }
