@@ -42,6 +42,8 @@ fn two_masters_under_four_name_servers_of_which_three_die() {
     };
     known_everywhere(&a, &addrs);
     known_everywhere(&b, &addrs);
+    // First sends may create the topic at only one master, because the client then gets a route.
+    [&a, &b].iter().for_each(|broker| wire::make_topic(&broker.addr, "spread", 4));
 
     let mut driver = Driver::start(&scene, Client::Java5, &all);
     driver.run("producer p group=producers timeout=3000");
