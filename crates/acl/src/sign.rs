@@ -33,8 +33,8 @@ const VERSION_V4_9_3: i32 = 399;
 /// A secret in the form for signing.
 #[derive(Clone)]
 pub struct SigningKey {
-    /// For the signature of all clients. They use this algorithm. `ring` would need five times as
-    /// long, because its SHA-1 does not use the processor's instructions.
+    /// For the signature of all clients. They use this algorithm. `ring` would be slower,
+    /// because its SHA-1 does not use the processor's instructions.
     signature: Hmac<Sha1>,
     /// For proofs between Skua's servers and tools.
     mac: hmac::Key,
