@@ -44,7 +44,7 @@ pub(crate) struct BrokerDirectory {
 struct KnownMasters {
     /// Addresses of each broker's master, by broker name. There are several if the name servers do not agree.
     masters: BTreeMap<Arc<str>, Vec<Arc<str>>>,
-    /// Those of these addresses that have registered as masters. The others stand in for a missing one.
+    /// The addresses in `masters` that have the broker id 0. The others are slaves without a master.
     registered: BTreeSet<Arc<str>>,
     /// Names of the brokers of the cluster.
     members: BTreeSet<Arc<str>>,

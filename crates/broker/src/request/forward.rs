@@ -33,7 +33,7 @@ const RETRY_DELAY_MS: i64 = 50;
 const APPLY_POLL_INTERVAL_MS: i64 = 10;
 /// Longest wait for the answer, in addition to the poll time of the request.
 const RESPONSE_TIMEOUT_MS: i64 = 10_000;
-/// The same after another broker has become master. An answer may be under way then. But a lost
+/// Longest wait for the answer after another broker has become master. It is short, because a lost
 /// machine never answers, and the client needs time to repeat its request.
 const FORMER_MASTER_TIMEOUT_MS: i64 = 250;
 /// Leaves room for other requests in the connection to the master.

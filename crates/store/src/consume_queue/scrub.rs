@@ -20,11 +20,11 @@ use crate::error::is_found;
 
 /// The most entries that are compared at a time.
 const RUN_ENTRIES_MAX: u64 = 4096;
-/// The same for the bytes of their records, because a wrong checksum makes the scrub read these again.
+/// The most bytes of their records. The scrub reads these records again if a checksum differs.
 const RUN_RECORD_BYTES_MAX: u64 = 4 << 20;
 /// A read counts as at least this many bytes, because it is a random one.
 const READ_COST_BYTES_MIN: u64 = 8 << 10;
-/// The same if the file must be opened, which reads about three random pages.
+/// A read counts as at least this many bytes if it opens the file. That reads about three pages.
 const OPEN_COST_BYTES_MIN: u64 = 64 << 10;
 
 /// CRC-32 of the two parts of some entries.

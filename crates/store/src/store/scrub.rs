@@ -174,7 +174,7 @@ impl Store {
             // A pass can take days, so quiet queues do not wait for its end.
             scrub.debt += scrub.entries.compare_some(&self.queues, read / 4)?;
         }
-        // The loop above has left a share only at the end of the log.
+        // The round has bytes left here only if the pass has reached the end of the log.
         while !scrub.entries.is_done() && scrub.debt < bytes && !self.is_closing() {
             scrub.debt += scrub.entries.compare_some(&self.queues, 1)?;
         }
