@@ -47,6 +47,7 @@ const ROWS: &[Row] = &[
     ("memory of a member, large Raft group", RAFT, "memory", "MiB", ShareOfJava(0.2)),
     ("SQL filter on old messages", "sql", "rate", "a second", TimesJava(2.0)),
     ("largest part of a send that one thread does", "serial", "percent", "%", AtMost(15.0)),
+    ("cold start: time that a worker waits", "cold-start", "waiting", "%", Under(5.0)),
     ("cold start: time that a loaded queue waits", "cold-start", "delayed", "%", Under(5.0)),
 ];
 
