@@ -19,6 +19,8 @@ use crate::proto::{
 const INVISIBLE_MS_MAX: i64 = 12 * 60 * 60 * 1000;
 /// Entries in one AckMessage, because each becomes a request to a broker. Clients send one.
 const ACK_ENTRIES_MAX: usize = 1024;
+/// Bytes of a receipt or a lite topic. No delivered message has longer ones.
+const TEXT_LEN_MAX: usize = 2048;
 /// `delay_level`: to the dead letters.
 const DLQ_DELAY_LEVEL: i32 = -1;
 
@@ -31,6 +33,15 @@ impl Endpoint {
         first: &str,
         lite_topic: Option<String>,
     ) -> Result<InFlightMessage, GrpcError> {
+        // These texts go over the connection that a proxy uses for all its clients.
+        if let Some(len) = lite_topic.as_ref().map(String::len).filter(|len| *len > TEXT_LEN_MAX) {
+            let text = format!("a lite topic of {len} bytes: accepted are {TEXT_LEN_MAX}");
+            return Err(GrpcError::new(Code::IllegalLiteTopic, text));
+        }
+        if first.len() > TEXT_LEN_MAX {
+            let text = format!("a receipt of {} bytes: accepted are {TEXT_LEN_MAX}", first.len());
+            return Err(GrpcError::new(Code::InvalidReceiptHandle, text));
+        }
         let in_flight = client.end_renewals(first);
         // The Java client does not name the lite topic when it changes the invisible time.
         let lite_topic = lite_topic.or_else(|| in_flight.as_ref()?.lite_topic.clone());

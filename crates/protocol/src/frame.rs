@@ -10,7 +10,7 @@ pub(crate) mod json;
 use bytes::{Buf, BufMut, BytesMut};
 
 use crate::command::{Command, HeaderCodec};
-use crate::header::HeaderError;
+use crate::header::{FIELDS_MAX, HeaderError};
 
 /// The most bytes of a frame, including its length field (Java:
 /// `com.rocketmq.remoting.frameMaxLength`).
@@ -25,6 +25,10 @@ const HEADER_LEN_MASK: u32 = 0x00ff_ffff;
 const CODEC_SHIFT: u32 = 24;
 const CODEC_JSON: u8 = 0;
 const CODEC_BINARY: u8 = 1;
+/// The most bytes of a frame besides its fields, its remark and its body.
+const FIXED_PARTS_LEN_MAX: usize = 256;
+/// JSON writes a control character as `\u0001`. The signs around a field are as long.
+const ESCAPE_LEN_MAX: usize = 6;
 
 /// Why a connection cannot continue. After each of these errors, the start of the next frame is
 /// unknown.
@@ -98,6 +102,27 @@ pub fn count(mut bytes: &[u8]) -> usize {
         count += 1;
     }
     count
+}
+
+/// Fails if [`decode`] would refuse `command` for its size. A request can grow while a server passes it
+/// on, by a signature or by the escapes of JSON.
+pub fn check_size(command: &Command) -> Result<(), FrameError> {
+    if command.fields.len() > FIELDS_MAX {
+        return Err(HeaderError::TooManyFields.into());
+    }
+    let fields = command.fields.iter().map(|(name, value)| name.len() + value.len() + 1);
+    let texts = fields.sum::<usize>() + command.remark.as_deref().map_or(0, str::len);
+    if FIXED_PARTS_LEN_MAX + ESCAPE_LEN_MAX * texts + command.body.len() <= FRAME_LEN_MAX {
+        return Ok(());
+    }
+    // The connection chooses the opaque later, so the longest one counts.
+    let mut head = BytesMut::new();
+    encode_head(&Command { opaque: i32::MIN, ..command.clone() }, &mut head);
+    let len = head.len() + command.body.len();
+    if len > FRAME_LEN_MAX {
+        return Err(FrameError::TooLong { len: len as u64, max: FRAME_LEN_MAX });
+    }
+    Ok(())
 }
 
 /// Appends `command`, including its body, to `out`. The header is in the encoding `command.codec`.

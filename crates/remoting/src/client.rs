@@ -7,7 +7,6 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
-use skua_protocol::ResponseCode;
 use skua_protocol::command::Command;
 use skua_protocol::header::DecodeFieldsError;
 use skua_protocol::quota::QuotaOwner;
@@ -15,6 +14,7 @@ use skua_protocol::request::Request;
 use skua_protocol::service::{ConnectionId, Peer, PeerError, Service, ServiceOutcome};
 use skua_protocol::sync::lock;
 use skua_protocol::units::Millis;
+use skua_protocol::{ResponseCode, frame};
 use tokio::time::{Instant, timeout_at};
 
 use crate::dial::{self, DialError};
@@ -203,6 +203,9 @@ impl Client {
 
     /// Sends `request` and waits at most `timeout_ms` for its answer, including the time to
     /// connect. GO_AWAY is an error; any other response code is `Ok`.
+    ///
+    /// A request that is too large for a frame gets SYSTEM_ERROR without being sent. The server would
+    /// close the connection, and so fail the calls of other users.
     pub async fn call(
         &self,
         addr: &str,
@@ -211,7 +214,9 @@ impl Client {
     ) -> Result<Command, CallError> {
         let due = Instant::now() + Duration::from_millis(timeout_ms);
         let link = self.link(addr, due).await?;
-        self.0.prepare(&mut request, &link);
+        if let Err(remark) = self.0.prepare(&mut request, &link) {
+            return Ok(Command::error(ResponseCode::SystemError, remark));
+        }
         let left_ms = match due.saturating_duration_since(Instant::now()) {
             Duration::ZERO => return Err(CallError::Timeout { addr: addr.to_owned(), timeout_ms }),
             left => left.as_millis().max(1) as u64,
@@ -254,7 +259,10 @@ impl Client {
     pub async fn one_way(&self, addr: &str, mut request: Command) -> Result<(), CallError> {
         let due = Instant::now() + self.0.connect_timeout;
         let link = self.link(addr, due).await?;
-        self.0.prepare(&mut request, &link);
+        self.0.prepare(&mut request, &link).map_err(|remark| {
+            let code = ResponseCode::SystemError as i32;
+            CallError::Refused { addr: addr.to_owned(), code, remark }
+        })?;
         link.send(request).map_err(|error| match error {
             cause @ PeerError::Full { .. } => CallError::Full { addr: addr.to_owned(), cause },
             _ => closed(addr, &link),
@@ -329,10 +337,14 @@ impl Client {
 }
 
 impl ClientState {
-    fn prepare(&self, request: &mut Command, link: &ConnectionHandle) {
+    /// Signs a request. Returns the reason if it is too large then.
+    fn prepare(&self, request: &mut Command, link: &ConnectionHandle) -> Result<(), String> {
         if let Some(hook) = &self.hook {
             (hook.0)(request, link.remote_addr());
         }
+        frame::check_size(request).map_err(|cause| {
+            format!("the request was not sent to {}: {cause}; make it smaller", link.remote_addr())
+        })
     }
 }
 

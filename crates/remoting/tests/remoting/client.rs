@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use crate::common::*;
 use skua_protocol::command::Command;
+use skua_protocol::frame::FRAME_LEN_MAX;
+use skua_protocol::header::FIELDS_MAX;
 use skua_protocol::request::GetMaxOffset;
 use skua_protocol::service::{ConnectionId, Peer, Service, ServiceOutcome};
 use skua_protocol::{Millis, ResponseCode};
-use skua_remoting::{CallError, Client, ClientOptions, Listener, Server, TransportLimits};
+use skua_remoting::{CallError, Client, ClientOptions, Listener, RpcHook, Server, TransportLimits};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
@@ -49,6 +51,27 @@ async fn answers_find_their_calls_in_any_order() {
     assert_eq!(quick.body, "quick");
     running.service.release(0);
     assert_eq!(slow.await.expect("no panic").expect("an answer").body, "slow");
+}
+
+#[tokio::test]
+async fn a_request_that_has_grown_too_large_fails_alone() {
+    let running = start(TransportLimits::default());
+    let addr = running.addr().to_string();
+    let sign = |request: &mut Command, _| request.fields.push("signature", "s".repeat(1000));
+    let hook = Some(RpcHook(Arc::new(sign)));
+    let client = Client::new(ClientOptions { hook, ..ClientOptions::default() });
+    let long_body = raw(ECHO, "b".repeat(FRAME_LEN_MAX - 500));
+    let (mut many_fields, mut escaped) = (raw(ECHO, ""), raw(ECHO, ""));
+    (0..FIELDS_MAX).for_each(|nth| many_fields.fields.push(format!("f{nth}"), "v"));
+    escaped.fields.push("name", "\u{1}".repeat(3 << 20));
+    for request in [long_body, many_fields, escaped] {
+        client.one_way(&addr, request.clone()).await.expect_err("it is refused");
+        let answer = client.call(&addr, request, 30_000).await.expect("an answer");
+        assert!(answer.remark.is_some_and(|remark| remark.contains("was not sent")));
+    }
+    let fits = raw(ECHO, "b".repeat(FRAME_LEN_MAX - 1200));
+    assert_eq!(client.call(&addr, fits, 30_000).await.expect("an answer").code, 0);
+    assert_eq!(running.metrics().connections_accepted.load(SeqCst), 1);
 }
 
 #[tokio::test]
