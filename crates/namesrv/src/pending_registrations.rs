@@ -26,6 +26,11 @@ impl PendingRegistrations {
         true
     }
 
+    /// Returns true if a registration of this connection waits, and the connection is still open.
+    pub fn contains(&self, peer: ConnectionId) -> bool {
+        self.0.contains_key(&peer)
+    }
+
     pub fn closed(&mut self, peer: ConnectionId) {
         self.0.remove(&peer);
     }

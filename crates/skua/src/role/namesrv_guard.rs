@@ -233,6 +233,14 @@ impl From<&AuthError> for NamesrvAuthError {
     }
 }
 
+/// Who is asked about the sender of a change.
+enum SenderCheck {
+    /// The error is the reason for a refusal if no broker has another.
+    KnownBrokers(NamesrvAuthError),
+    /// The broker that registers.
+    NewBroker,
+}
+
 /// A broker's answer about a signature.
 enum SignatureVerdict {
     Allowed(Signer),
@@ -285,6 +293,10 @@ impl MutatingRequest {
             registers,
             is_bound,
         }
+    }
+
+    fn user(&self) -> Option<&str> {
+        Some(self.sender.1.as_str()).filter(|user| !user.is_empty())
     }
 
     /// The address of the broker that registers, if it signs as Skua's brokers do.
@@ -419,19 +431,20 @@ impl NamesrvAuthorizer {
         let (id, from) = (peer.id(), peer.remote_addr().ip());
         if let Some(own) = self.identify(&**peer, &request, now) {
             if let Err(refusal) = &own {
-                self.note_refusal(CODE, &request, &**peer, &refusal.into(), now);
+                let user = request.fields.get(ACCESS_KEY);
+                self.note_refusal(CODE, user, &**peer, &refusal.into(), now);
             }
             lock(&self.proxies).insert(id, own.is_ok_and(|signer| may(signer, true)));
             return self.route_for_proxy(peer, request, now);
         }
         lock(&self.proxies).insert(id, false);
         let change = MutatingRequest::of(CODE, &request, from);
-        let (guard, sender, question) = (self.clone(), peer.clone(), request.clone());
+        let (guard, sender) = (self.clone(), peer.clone());
         let checked = tokio::spawn(async move {
             match guard.decide(&change, String::new().into(), now).await {
                 Ok(_) => _ = lock(&guard.proxies).entry(id).and_modify(|it| *it = true),
                 Err(refused) if refused.is_foreign_peer => {
-                    guard.note_refusal(CODE, &question, &*sender, &refused, clock::now());
+                    guard.note_refusal(CODE, change.user(), &*sender, &refused, clock::now());
                     if !lock(&guard.proxies).contains_key(&id) {
                         guard.trials.closed(id);
                     }
@@ -536,36 +549,66 @@ impl NamesrvAuthorizer {
         };
         // Brokers can know more administrators than this server, but only one account of brokers.
         if !is_guarded || self.accounts.is_some() && code.is_from_brokers() {
-            return ServiceOutcome::Reply(self.refuse(code, &request, &**peer, &refused, now));
+            let user = request.fields.get(ACCESS_KEY);
+            return ServiceOutcome::Reply(self.refuse(code, user, &**peer, &refused, now));
         }
         let change = MutatingRequest::of(code, &request, from);
-        lock(&self.waiting).begin(peer.id());
+        let checked = self.start_check(peer, change, SenderCheck::KnownBrokers(refused), now);
         let peer = peer.clone();
         ServiceOutcome::Later(Box::pin(async move {
-            let decided = self.decide(&change, refused, now).await;
-            let is_there = lock(&self.waiting).end(peer.id());
-            match decided {
-                // The connection has ended, so nobody waits for the answer.
-                Ok(_) if !is_there => Command::success(),
+            match checked.await {
                 Ok(signer) => {
                     answer_of(self.serve_allowed(&peer, code, request, signer, now)).await
                 }
-                Err(refused) => {
-                    let answer = self.refuse(code, &request, &*peer, &refused, clock::now());
-                    if !is_there {
-                        self.trials.closed(peer.id());
-                    }
-                    answer
-                }
+                Err(answer) => answer,
             }
         }))
+    }
+
+    /// Asks brokers about the sender of a change. Returns the answer for the sender if the change must not
+    /// be served.
+    ///
+    /// The check goes on if the sender hangs up, because its question still takes a broker's time. So it
+    /// keeps its turn, and a wrong signature counts.
+    fn start_check(
+        self: &Arc<Self>,
+        peer: &Arc<dyn Peer>,
+        change: MutatingRequest,
+        check: SenderCheck,
+        now: Millis,
+    ) -> impl Future<Output = Result<Option<Signer>, Command>> + use<> {
+        let (guard, peer, id) = (self.clone(), peer.clone(), peer.id());
+        lock(&self.waiting).begin(id);
+        let checked = tokio::spawn(async move {
+            let decided = match check {
+                SenderCheck::KnownBrokers(refused) => guard.decide(&change, refused, now).await,
+                SenderCheck::NewBroker => guard.ask_new_broker(&change, now).await,
+            };
+            decided.map_err(|refused| {
+                let answer =
+                    guard.refuse(change.code, change.user(), &*peer, &refused, clock::now());
+                if !lock(&guard.waiting).contains(id) {
+                    guard.trials.closed(id);
+                }
+                answer
+            })
+        });
+        let guard = self.clone();
+        async move {
+            let checked = checked.await;
+            let is_there = lock(&guard.waiting).end(id);
+            let signer = checked
+                .map_err(|error| Command::error(ResponseCode::SystemError, error.to_string()))??;
+            // Nobody waits for the answer if the connection has ended.
+            if is_there { Ok(signer) } else { Err(Command::success()) }
+        }
     }
 
     /// Writes a refusal into the audit log, and slows down who tries passwords. Returns the reason.
     fn note_refusal(
         &self,
         code: RequestCode,
-        request: &Command,
+        user: Option<&str>,
         peer: &dyn Peer,
         refused: &NamesrvAuthError,
         now: Millis,
@@ -575,26 +618,20 @@ impl NamesrvAuthorizer {
             self.trials.failed(peer.id(), from, now);
         }
         let why: String = refused.why.chars().take(256).collect();
-        self.denials.audit(
-            peer.remote_addr(),
-            request.fields.get(ACCESS_KEY),
-            code.name(),
-            &why,
-            now,
-        );
+        self.denials.audit(peer.remote_addr(), user, code.name(), &why, now);
         why
     }
 
     fn refuse(
         &self,
         code: RequestCode,
-        request: &Command,
+        user: Option<&str>,
         peer: &dyn Peer,
         refused: &NamesrvAuthError,
         now: Millis,
     ) -> Command {
         let from = peer.remote_addr().ip();
-        let mut why = self.note_refusal(code, request, peer, refused, now);
+        let mut why = self.note_refusal(code, user, peer, refused, now);
         if code.is_from_brokers() {
             why += " (brokers need the innerClientAuthenticationCredentials of the cluster, or \
                     authenticationEnabled=false in this server's file)";
@@ -620,20 +657,16 @@ impl NamesrvAuthorizer {
         request: Command,
         now: Millis,
     ) -> ServiceOutcome {
-        lock(&self.waiting).begin(peer.id());
+        let code = change.code;
+        let checked = self.start_check(&peer, change, SenderCheck::NewBroker, now);
         ServiceOutcome::Later(Box::pin(async move {
-            let is_confirmed = self.ask_new_broker(&change, now).await;
-            let is_there = lock(&self.waiting).end(peer.id());
-            let outcome = match is_confirmed {
-                Err(refused) => {
-                    return self.refuse(change.code, &request, &*peer, &refused, clock::now());
-                }
-                Ok(_) if !is_there => return Command::success(),
+            let outcome = match checked.await {
+                Err(answer) => return answer,
                 Ok(signer @ Some(_)) => {
-                    self.serve_allowed(&peer, change.code, request, signer, clock::now())
+                    self.serve_allowed(&peer, code, request, signer, clock::now())
                 }
                 // Another broker may check signatures by now.
-                Ok(None) => self.change(&peer, change.code, request, clock::now()),
+                Ok(None) => self.change(&peer, code, request, clock::now()),
             };
             answer_of(outcome).await
         }))

@@ -125,9 +125,17 @@ fn clients_without_an_account_get_nothing_and_replication_works() {
     let forged = b"PROXY TCP4 10.9.8.7 127.0.0.1 1234 9876\r\n";
     assert_eq!(call_after(forged, namesrv, &probe).map(|answer| answer.code), Some(DENIED));
     let refusals = request(RequestCode::GetChanges, &[("count", "9"), ("refused", "true")], "");
-    let refusals = call(namesrv, &signed(refusals, "admin")).expect("an answer").body;
-    let refusals = String::from_utf8_lossy(&refusals);
-    assert!(refusals.contains("127.0.0.1") && !refusals.contains("10.9.8.7"), "{refusals}");
+    let audit = || {
+        let answer = call(namesrv, &signed(refusals.clone(), "admin")).expect("an answer");
+        String::from_utf8_lossy(&answer.body).into_owned()
+    };
+    let listed = audit();
+    assert!(listed.contains("127.0.0.1") && !listed.contains("10.9.8.7"), "{listed}");
+    let mut abandoned = BytesMut::new();
+    frame::encode(&signed(probe.clone(), "hasty"), &mut abandoned);
+    let socket = TcpStream::connect((Ipv4Addr::LOCALHOST, namesrv));
+    socket.and_then(|mut socket| socket.write_all(&abandoned)).expect("written");
+    wait("the refusal of a sender that has hung up", || audit().contains("hasty"));
     let _slave = broker("s", slave, slave_ha, "brokerRole=SLAVE\nbrokerId=1");
 
     // The slave signs its requests and gets the log.
