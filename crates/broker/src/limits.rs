@@ -2,6 +2,7 @@
 //! others need. RocketMQ does not have these limits.
 
 use std::collections::HashMap;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -77,10 +78,21 @@ impl Drop for WaitingPull {
     }
 }
 
+/// The counters of the clients that have sent requests lately.
+#[derive(Default)]
+struct ClientCounters {
+    /// Replicas and proxies send the requests of many clients over one connection. Each has its address.
+    counters: HashMap<(ConnectionId, Option<SocketAddr>), RateCounter>,
+    swept: Millis,
+}
+
+/// Time between two removals of the counters of idle clients.
+const SWEEP_INTERVAL_MS: i64 = 10_000;
+
 /// Uses no memory for keys that are off.
 #[derive(Default)]
 pub(crate) struct RateLimits {
-    connections: Mutex<HashMap<ConnectionId, Arc<RateCounter>>>,
+    clients: Mutex<ClientCounters>,
     topics: CopyOnWriteMap<RateCounter>,
     groups: CopyOnWriteMap<GroupCounters>,
 }
@@ -91,25 +103,27 @@ fn limit(value: i32) -> Option<u32> {
 }
 
 impl RateLimits {
-    /// Counts a request of a connection.
+    /// Counts a request of a connection. `forwarded_for` is the client of a replica or proxy.
     pub(crate) fn request(
         &self,
         connection: ConnectionId,
+        forwarded_for: Option<SocketAddr>,
         value: i32,
         now: Millis,
     ) -> Result<(), LimitExceeded> {
         let Some(most) = limit(value) else { return Ok(()) };
-        let gate = lock(&self.connections).entry(connection).or_default().clone();
-        gate.pass(1, most, now).map_err(|count| LimitExceeded {
+        let ClientCounters { counters, swept } = &mut *lock(&self.clients);
+        if now.since(*swept).abs() >= SWEEP_INTERVAL_MS {
+            *swept = now;
+            counters.retain(|_, counter| counter.count(now) > 0);
+        }
+        let counter = counters.entry((connection, forwarded_for)).or_default();
+        counter.pass(1, most, now).map_err(|count| LimitExceeded {
             key: CONNECTION_RATE_LIMIT_KEY,
             value,
             of: "this connection".to_owned(),
             stood_at: u64::from(count),
         })
-    }
-
-    pub(crate) fn closed(&self, connection: ConnectionId) {
-        lock(&self.connections).remove(&connection);
     }
 
     /// Counts messages that are sent to an existing topic, against the limit with this key and value.
@@ -222,13 +236,14 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_that_has_ended_counts_no_more() {
+    fn each_client_of_a_shared_connection_has_its_own_rate_and_is_forgotten() {
         let limits = RateLimits::default();
-        let connection = ConnectionId(1);
-        let ask = || limits.request(connection, 1, Millis(0));
-        assert!(ask().is_ok());
-        assert!(ask().is_err());
-        limits.closed(connection);
-        assert!(ask().is_ok());
+        let ask = |port, now| {
+            limits.request(ConnectionId(1), Some(([10, 0, 0, 1], port).into()), 1, Millis(now))
+        };
+        assert!(ask(1, 0).is_ok() && ask(1, 0).is_err());
+        assert!(ask(2, 0).is_ok());
+        assert!(ask(3, SWEEP_INTERVAL_MS).is_ok());
+        assert_eq!(lock(&limits.clients).counters.len(), 1);
     }
 }

@@ -120,7 +120,6 @@ impl Service for Broker {
 
     fn closed(&self, peer: ConnectionId, now: Millis) {
         self.waiting.closed(peer);
-        self.limits.closed(peer);
         // Java: when a connection ends, all its groups are notified, whatever their own setting.
         self.consumers.closed(peer, self.settings.notifies_clients(), now);
         self.clients().send_notices(now);
@@ -170,7 +169,9 @@ fn serve(
     }
     if row.share != RateLimitClass::Exempt {
         let most = broker.settings().broker.max_requests_per_second_of_connection;
-        if let Err(exceeded) = broker.limits.request(peer.id(), most, now) {
+        if let Err(exceeded) =
+            broker.limits.request(peer.id(), forwarded::client(&request), most, now)
+        {
             return reply(Err(exceeded.into()));
         }
     }
