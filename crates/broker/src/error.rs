@@ -287,6 +287,12 @@ pub(crate) enum RequestError {
         flow = FLOW_CONTROL_REMARK
     )]
     TooManyForwardedPolls(skua_protocol::quota::QuotaOwner),
+    #[error(
+        "[OVERLOAD]system busy, {flow}: this broker is not the master, and forwards only polls of up \
+         to {0} ms. Ask a name server for the new route",
+        flow = FLOW_CONTROL_REMARK
+    )]
+    ForwardedPollTooLong(i64),
     /// RocketMQ does not have this limit.
     #[error("[OVERLOAD]system busy, {flow}: {0}", flow = FLOW_CONTROL_REMARK)]
     RateLimited(#[from] LimitExceeded),

@@ -75,6 +75,8 @@ pub trait BrokerRuntime: Send + Sync + 'static {
         request: Command,
         timeout_ms: u64,
     ) -> BoxFuture<Result<Command, RpcError>>;
+    /// Runs `work` to its end in a task of its own.
+    fn detach(&self, _work: BoxFuture<()>) {}
     /// Sends a request to all other brokers of this replica set, whether or not the future is polled. The
     /// result is true as soon as one of them answers with success.
     fn call_replicas(&self, _request: Command) -> BoxFuture<bool> {

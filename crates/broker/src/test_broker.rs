@@ -56,6 +56,8 @@ pub(crate) struct TestRuntime {
     pub routes: Mutex<HashMap<String, RouteData>>,
     /// Requests that this broker has sent to others with its own account.
     pub in_own_name: Mutex<Vec<Command>>,
+    /// Tasks of the broker. Nothing runs them.
+    pub detached: Mutex<Vec<BoxFuture<()>>>,
 }
 
 /// The keys with these numbers, such as `1,2`. Tests write them in place of the name of the file.
@@ -157,6 +159,10 @@ impl BrokerRuntime for TestRuntime {
         }))
     }
 
+    fn detach(&self, work: BoxFuture<()>) {
+        lock(&self.detached).push(work);
+    }
+
     fn change_roles(&self, _: crate::RoleRequest) -> BoxFuture<Result<Command, String>> {
         Box::pin(std::future::ready(Err("not here".to_owned())))
     }
@@ -253,6 +259,7 @@ impl TestBroker {
                 mib => MemoryBudget(u64::from(mib) << 20),
             },
             saved: Mutex::default(),
+            detached: Mutex::default(),
             others: Arc::default(),
             routes: Mutex::default(),
             in_own_name: Mutex::default(),

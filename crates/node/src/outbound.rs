@@ -154,6 +154,10 @@ impl BrokerRuntime for OutboundCalls {
         call(&self.to_replicas, addr, request, timeout_ms)
     }
 
+    fn detach(&self, work: BoxFuture<()>) {
+        self.runtime.detach(work);
+    }
+
     fn call_replicas(&self, request: Command) -> BoxFuture<bool> {
         let addrs = self.peers.addresses();
         let bytes = u32::try_from(request.body.len() + REPLICA_CALL_OVERHEAD_BYTES).ok();

@@ -131,6 +131,7 @@ impl RequestError {
             E::Slave
             | E::TooManySuspended { .. }
             | E::TooManyForwardedPolls(_)
+            | E::ForwardedPollTooLong(_)
             | E::TooManyCheckPoints { .. }
             | E::ColdData
             | E::OffsetsFull(_)

@@ -12,7 +12,7 @@ use futures_util::future::{Either, select};
 use skua_acl::forwarded;
 use skua_protocol::command::FLAG_ONE_WAY;
 use skua_protocol::quota::QuotaPermit;
-use skua_protocol::service::{Peer, ServiceOutcome};
+use skua_protocol::service::{BoxFuture, Peer, ServiceOutcome};
 use skua_protocol::{Command, Millis, RequestCode};
 
 use super::context::RequestContext;
@@ -38,6 +38,8 @@ const RESPONSE_TIMEOUT_MS: i64 = 10_000;
 const FORMER_MASTER_TIMEOUT_MS: i64 = 250;
 /// Leaves room for other requests in the connection to the master.
 const FORWARDED_POLLS_MAX: u64 = skua_protocol::service::REQUESTS_IN_FLIGHT_MAX as u64 / 2;
+/// Nothing can end a forwarded poll early, also if its client is gone. Clients ask for up to 30 s.
+const FORWARDED_POLL_MS_MAX: i64 = 300_000;
 
 /// Returns true if a slave of this broker, or a member of its Raft group, is connected from `host`.
 pub fn has_replica_at(broker: &Broker, host: IpAddr) -> bool {
@@ -56,25 +58,59 @@ pub(super) fn check_remark(broker: &Broker, peer: &dyn Peer, request: &mut Comma
     }
 }
 
-/// Counts a request that may wait at the master. All clients share one connection to the master, and
-/// long polls must not fill it.
-fn reserve_poll(
-    call: &RequestContext<'_>,
-    request: &Command,
-) -> Result<Option<QuotaPermit>, RequestError> {
-    let waits = |name| request.fields.get(name).is_some_and(|ms| ms != "0");
-    if !waits("pollTime") && !waits("suspendTimeoutMillis") {
-        return Ok(None);
+/// A request that may wait at the master. All clients share one connection to the master, and long polls
+/// must not fill it. So a poll counts for its user until the master has answered.
+struct ForwardedPoll {
+    broker: Arc<Broker>,
+    wait_ms: i64,
+    permit: Option<QuotaPermit>,
+    /// The call that the master has not answered yet.
+    call: Option<BoxFuture<Result<Command, RpcError>>>,
+}
+
+impl ForwardedPoll {
+    /// Returns `None` if the request does not wait.
+    fn reserve(call: &RequestContext<'_>, request: &Command) -> Result<Option<Self>, RequestError> {
+        let wait_ms = |name| request.fields.get(name).map_or(0, |ms| ms.parse().unwrap_or(0));
+        let wait_ms = wait_ms("pollTime").max(wait_ms("suspendTimeoutMillis"));
+        if wait_ms <= 0 {
+            return Ok(None);
+        }
+        if wait_ms > FORWARDED_POLL_MS_MAX {
+            return Err(RequestError::ForwardedPollTooLong(FORWARDED_POLL_MS_MAX));
+        }
+        // Half of the bytes that one connection may hold.
+        let limit = call.broker.runtime.memory().long_requests() as u64 / 8;
+        let fields: usize =
+            request.fields.iter().map(|(name, value)| name.len() + value.len()).sum();
+        let bytes = ((fields + request.body.len()) as u64).max(limit / FORWARDED_POLLS_MAX);
+        let (polls, holder) = (&call.broker.forwarded_polls, call.peer.holder());
+        if !polls.has_room(limit, &holder, bytes) {
+            return Err(RequestError::TooManyForwardedPolls(holder));
+        }
+        let permit = Some(polls.take(holder, bytes));
+        Ok(Some(Self { broker: call.broker.clone(), wait_ms, permit, call: None }))
     }
-    // Half of the bytes that one connection may hold.
-    let limit = call.broker.runtime.memory().long_requests() as u64 / 8;
-    let fields: usize = request.fields.iter().map(|(name, value)| name.len() + value.len()).sum();
-    let bytes = ((fields + request.body.len()) as u64).max(limit / FORWARDED_POLLS_MAX);
-    let (polls, holder) = (&call.broker.forwarded_polls, call.peer.holder());
-    if !polls.has_room(limit, &holder, bytes) {
-        return Err(RequestError::TooManyForwardedPolls(holder));
+
+    /// Waits for `call`. It replaces the call to a former master.
+    async fn answer(
+        &mut self,
+        call: BoxFuture<Result<Command, RpcError>>,
+    ) -> Result<Command, RpcError> {
+        let answer = self.call.insert(call).await;
+        self.call = None;
+        answer
     }
-    Ok(Some(polls.take(holder, bytes)))
+}
+
+impl Drop for ForwardedPoll {
+    fn drop(&mut self) {
+        let (Some(call), permit) = (self.call.take(), self.permit.take()) else { return };
+        self.broker.runtime.detach(Box::pin(async move {
+            let _permit = permit;
+            let _ = call.await;
+        }));
+    }
 }
 
 /// Forwards a request to the master.
@@ -86,8 +122,8 @@ pub(super) fn serve(call: &RequestContext<'_>, request: Command) -> ServiceOutco
         answer.fields.push(NOT_ACCEPTED_FIELD, "true");
         return ServiceOutcome::Reply(answer);
     }
-    let permit = match reserve_poll(call, &request) {
-        Ok(permit) => permit,
+    let poll = match ForwardedPoll::reserve(call, &request) {
+        Ok(poll) => poll,
         Err(refusal) => return ServiceOutcome::Reply(refusal.answer()),
     };
     // A request without a client's address would get this broker's signature.
@@ -102,8 +138,7 @@ pub(super) fn serve(call: &RequestContext<'_>, request: Command) -> ServiceOutco
     let is_lock = matches!(code, RequestCode::LockBatchMq | RequestCode::UnlockBatchMq);
     let lock = (takes_over && is_lock).then(|| (call.peer.holder(), request.clone()));
     ServiceOutcome::Later(Box::pin(async move {
-        let _permit = permit;
-        let Some(mut answer) = call_master(&broker, request, is_one_way, now).await else {
+        let Some(mut answer) = call_master(&broker, request, poll, is_one_way, now).await else {
             return RequestError::NoMaster.answer();
         };
         if let Some((holder, request)) = &lock {
@@ -128,11 +163,12 @@ pub(super) fn serve(call: &RequestContext<'_>, request: Command) -> ServiceOutco
 async fn call_master(
     broker: &Arc<Broker>,
     request: Command,
+    mut poll: Option<ForwardedPoll>,
     is_one_way: bool,
     now: Millis,
 ) -> Option<Command> {
-    let polls: i64 = request.fields.get("pollTime").and_then(|ms| ms.parse().ok()).unwrap_or(0);
-    let timeout_ms = RESPONSE_TIMEOUT_MS.saturating_add(polls.clamp(0, 60_000));
+    let is_poll = poll.is_some();
+    let timeout_ms = RESPONSE_TIMEOUT_MS + poll.as_ref().map_or(0, |poll| poll.wait_ms);
     // Older clients take any error for "this group has no offset", and start at the end of the queue.
     // They ask again only after a time-out, so this request waits longer than they do.
     let asks_offset = request.code == RequestCode::QueryConsumerOffset as i32;
@@ -146,10 +182,16 @@ async fn call_master(
         // one-way requests without an answer in any case.
         let takes_over = broker.role.takes_over();
         let in_flight =
-            (takes_over && polls == 0 && !is_one_way).then(|| broker.role.count_request());
+            (takes_over && !is_poll && !is_one_way).then(|| broker.role.count_request());
         let pause_ms = match broker.master_address() {
             Some(master) => {
                 let call = broker.runtime.call(&master, request.clone(), timeout_ms as u64);
+                let call = pin!(async {
+                    match &mut poll {
+                        Some(poll) => poll.answer(call).await,
+                        None => call.await,
+                    }
+                });
                 let replaced = async {
                     let is_replaced = || broker.master_address().is_some_and(|it| it != master);
                     broker.wait_for(|_| is_replaced()).await;
@@ -161,7 +203,7 @@ async fn call_master(
                 let answer = match select(call, pin!(replaced)).await {
                     Either::Left((answer, _)) => answer,
                     // New messages come to the new master, so the poll begins again there.
-                    Either::Right(_) if polls > 0 => continue,
+                    Either::Right(_) if is_poll => continue,
                     Either::Right(_) => Err(RpcError::NoAnswer("it has been replaced".into())),
                 };
                 match answer {

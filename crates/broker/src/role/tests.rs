@@ -1,5 +1,6 @@
 use skua_protocol::body::TopicConfig;
 use skua_protocol::properties;
+use skua_protocol::service::Peer;
 use skua_protocol::{Command, ResponseCode};
 
 use super::*;
@@ -212,6 +213,26 @@ fn epochs_only_grow() {
     let test = TestBroker::with("brokerRole=SLAVE\nbrokerId=1\n");
     test.broker.set_master(Some(3), |_| {});
     drop(test.broker.lead(2, crate::LogCompleteness::Clean, test.now));
+}
+
+#[test]
+fn a_forwarded_poll_counts_while_it_waits_at_the_master_although_its_client_is_gone() {
+    let (_a, b) = pair();
+    b.broker.forward_to_master();
+    b.broker.set_master(None, |master| master.address = Some("a".to_owned()));
+    let counted = || b.broker.forwarded_polls.taken_and_own(&Peer::holder(&*b.peer)).1;
+    let start = |poll_time| {
+        let mut pop = pop_tests::request(1);
+        (pop.poll_time, pop.born_time) = (poll_time, b.now.0);
+        b.start(&b.peer, Command::request(&pop))
+    };
+    assert!(start(15_000).is_err(), "there is no message");
+    assert!(counted() > 0);
+    lock(&b.asked.detached).clear();
+    assert_eq!(counted(), 0);
+
+    let refusal = start(i64::MAX).ok().expect("a poll without an end is refused");
+    assert_eq!((refusal.code, counted()), (ResponseCode::SystemBusy as i32, 0));
 }
 
 #[test]
