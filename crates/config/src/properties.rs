@@ -138,8 +138,9 @@ pub fn edit<'a>(file: &[u8], changes: impl IntoIterator<Item = (&'a str, &'a str
         out.push('\n');
     }
     if dangling && !added.is_empty() {
-        // Without this, the first new line would continue the last old one.
-        out.push('\n');
+        // Without this, the first new line would continue the last old one. A line feed after a
+        // carriage return would only be a part of that line's end.
+        out.push(if out.ends_with('\r') { '\r' } else { '\n' });
     }
     for (key, value) in added {
         write_pair(key, value, &mut out);

@@ -454,7 +454,7 @@ fn the_important_listing_is_a_part_of_the_whole_one() {
 
 #[test]
 fn a_line_added_after_an_unfinished_one_is_a_line_of_its_own() {
-    for file in ["a=1\\", "a=1\\\n", "a=1\\\n  b\\"] {
+    for file in ["a=1\\", "a=1\\\n", "a=1\\\r", "a=1\\\r\n", "a=1\\\n  b\\"] {
         let edited = properties::edit(file.as_bytes(), [("c", "2")]);
         let read = Properties::parse(edited.as_bytes(), "f");
         assert_eq!(read.get("c"), Some("2"), "{edited:?}");
