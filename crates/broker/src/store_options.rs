@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use skua_config::{BrokerRole, FlushDiskType, Settings, members};
+use skua_config::{BrokerRole, FlushDiskType, Settings};
 use skua_protocol::Millis;
 use skua_store::{
     Disk, FileSize, FlushOptions, IndexOptions, MultiDispatch, StoreOptions, TimerOptions,
@@ -21,17 +21,6 @@ pub struct MachineInfo {
     pub physical_memory: u64,
     /// Returns the hour of the day, 0 to 23, in the machine's time zone.
     pub local_hour: fn(Millis) -> u8,
-}
-
-/// Gives each member of a Raft group its own part of the time between two checkpoints. Every send waits
-/// for a majority, so the members should not be busy together.
-fn checkpoint_phase_ms(settings: &Settings) -> Option<u64> {
-    let store = Some(&settings.store).filter(|store| store.enable_dleger_commit_log)?;
-    let own = members::number(store.dleger_self_id.as_ref()?).ok()?;
-    let peers = members::parse(store.dleger_peers.as_ref()?).ok()?;
-    let rank = peers.iter().filter(|peer| peer.number < own).count() as u64;
-    let interval_ms = u64::try_from(store.flush_consume_queue_thorough_interval).ok()?;
-    Some(interval_ms.checked_div(peers.len() as u64)? * rank)
 }
 
 /// The folders in a list with commas.
@@ -134,7 +123,6 @@ pub fn store_options(
             queue_interval_ms: positive(store.flush_interval_consume_queue),
             queue_least_pages: positive(store.flush_consume_queue_least_pages),
             queue_thorough_ms: positive(store.flush_consume_queue_thorough_interval),
-            checkpoint_phase_ms: checkpoint_phase_ms(settings),
             ..defaults.flush
         },
         // In a group, consumers see the messages that its members have agreed on.

@@ -193,17 +193,9 @@ impl CheckpointScheduler {
             return None;
         }
         self.checked_at = now;
+        let thorough = is_over(self.thorough, self.rules.queue_thorough_ms, now);
         let behind = dispatched.saturating_sub(self.checkpointed);
         let are_few = dirty.queues <= self.rules.few_queues;
-        let interval_ms = self.rules.queue_thorough_ms;
-        let thorough = match self.rules.checkpoint_phase_ms.filter(|_| !are_few) {
-            Some(phase_ms) => {
-                let period =
-                    |at: Millis| at.plus(-clamp(phase_ms)).0.div_euclid(clamp(interval_ms));
-                period(self.thorough) != period(now)
-            }
-            None => is_over(self.thorough, interval_ms, now),
-        };
         let most = if are_few {
             self.rules.checkpoint_few_bytes
         } else {
@@ -348,19 +340,6 @@ mod tests {
         assert_eq!(clock.due(Millis(2000), 1 << 30, dirty(1000)), CHECKPOINT);
         assert_eq!(clock.due(Millis(61_000), 1 << 30, dirty(8)), QUEUES, "nothing is new");
         assert_eq!(clock.due(Millis(122_000), (1 << 30) + 1, dirty(1000)), CHECKPOINT);
-    }
-
-    #[test]
-    fn members_that_start_together_write_large_checkpoints_in_turns() {
-        let seconds = |checkpoint_phase_ms| {
-            let rules = FlushOptions { checkpoint_phase_ms, ..FlushOptions::default() };
-            let mut clock = CheckpointScheduler::new(rules, Millis(0), 0);
-            let mut is_due = |at: u64| clock.due(Millis(at as i64 * 1000), at, dirty(1000));
-            Vec::from_iter((1..=150).filter(|at| is_due(*at) == CHECKPOINT))
-        };
-        assert_eq!(seconds(None), [60, 120]);
-        assert_eq!(seconds(Some(20_000)), [20, 80, 140]);
-        assert_eq!(seconds(Some(40_000)), [40, 100]);
     }
 
     #[test]

@@ -83,9 +83,6 @@ pub struct FlushOptions {
     /// Milliseconds after which all queues are flushed and the checkpoint written
     /// (`flushConsumeQueueThoroughInterval`).
     pub queue_thorough_ms: u64,
-    /// If set, the checkpoints of many queues begin this long after each multiple of that interval on
-    /// the wall clock. So the members of a group take turns.
-    pub checkpoint_phase_ms: Option<u64>,
     /// Bytes of log after which all queues are flushed and the checkpoint is written as well. This
     /// limits how much a start after a crash reads. It grows with thousands of busy queues.
     pub checkpoint_bytes: u64,
@@ -108,7 +105,6 @@ impl Default for FlushOptions {
             queue_interval_ms: 1000,
             queue_least_pages: 2,
             queue_thorough_ms: 60_000,
-            checkpoint_phase_ms: None,
             checkpoint_bytes: 512 << 20,
             checkpoint_entries: MemoryBudget::UNLIMITED.queue_entries(),
             checkpoint_few_bytes: 64 << 20,
