@@ -205,6 +205,27 @@ fn a_dead_broker_delays_no_renewal_at_another_broker() {
 }
 
 #[test]
+fn a_long_receipt_or_lite_topic_is_refused_with_its_limit() {
+    scenario(|sim| {
+        let (worker, [a, _]) = masters_with_group(sim);
+        let receipt = hold(&worker, &a, &worker.route(TOPIC)[0], 1).remove(0);
+        let long = "x".repeat(2049);
+        for (receipt_handle, lite_topic, code) in [
+            (long.clone(), None, Code::InvalidReceiptHandle),
+            (receipt.clone(), Some(long), Code::IllegalLiteTopic),
+        ] {
+            let entries = vec![AckMessageEntry { receipt_handle, lite_topic, ..<_>::default() }];
+            let ack = AckMessageRequest { group: named(GROUP), topic: named(TOPIC), entries };
+            let answer = worker.call::<AckMessageResponse>("AckMessage", ack, CLIENT_MS).remove(0);
+            let status = answer.entries[0].status.as_ref().expect("a status");
+            assert_eq!(status.code, code as i32, "{status:?}");
+            assert!(status.message.contains("2049 bytes: accepted are 2048"), "{status:?}");
+        }
+        acknowledge(&worker, &receipt);
+    });
+}
+
+#[test]
 fn a_renewal_without_an_answer_is_repeated_and_keeps_the_receipt() {
     scenario(|sim| {
         let (worker, [a, _]) = masters_with_group(sim);
