@@ -65,9 +65,14 @@ pub(super) fn cold_start(site: &mut Installation, _: &Args) -> Measurements {
         });
     });
     assert!(!states.workers.is_empty(), "/proc/{pid}/task/*/wchan shows no thread in epoll");
+    let any_waiting = states.percent_waiting(|_| true);
+    assert!(
+        any_waiting >= 50.0,
+        "threads waited for the disk in only {any_waiting:.0} % of the time, so it was not cold and slow"
+    );
     vec![
         ("waiting", states.percent_waiting(|thread| states.workers.contains(&thread))),
-        ("any thread waiting", states.percent_waiting(|_| true)),
+        ("any thread waiting", any_waiting),
         ("workers", states.workers.len() as f64),
         ("delayed", delayed.div_duration_f64(started.elapsed()) * 100.0),
         ("longest", longest.as_secs_f64() * 1e3),
