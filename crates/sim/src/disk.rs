@@ -294,4 +294,8 @@ impl DiskFile for ProcessFile {
     fn sync(&self) -> DiskResult<()> {
         if self.skips_syncs { Ok(()) } else { self.file.sync() }
     }
+
+    fn sync_before(&self, end: u64) -> DiskResult<()> {
+        if self.skips_syncs { Ok(()) } else { self.file.sync_before(end) }
+    }
 }

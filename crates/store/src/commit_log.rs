@@ -73,6 +73,8 @@ pub(crate) struct CommitLog {
     file_size: u64,
     window_size: u64,
     write_by: WriteMethod,
+    /// The log was synced since it was opened.
+    has_synced: AtomicBool,
     hot_windows: usize,
     /// Each record gets a checksum as its last property (`enabledAppendPropCRC`).
     seals: bool,
@@ -161,6 +163,7 @@ impl CommitLog {
             file_size,
             window_size: options.window_bytes.min(file_size.next_multiple_of(1 << 16)),
             write_by: options.write_by,
+            has_synced: AtomicBool::new(false),
             hot_windows: options.hot_windows,
             seals: options.append_prop_crc,
             handles,
@@ -335,9 +338,19 @@ impl CommitLog {
     pub(crate) fn sync_files(&self, from: u64, to: u64) -> DiskResult<()> {
         for base in self.files() {
             if base < to && from < base + self.file_size {
-                self.file(base)?.sync()?;
+                let file = self.file(base)?;
+                // The creation of the file, or an earlier run, can leave unsynced bytes anywhere.
+                let is_first_sync = from <= base || !self.has_synced.load(Ordering::Relaxed);
+                if is_first_sync || self.write_by == WriteMethod::Call {
+                    file.sync()?;
+                } else {
+                    // A sync of the prepared zeros after `to` would make their pages read-only, and
+                    // the appends would then get a page fault for each of them.
+                    file.sync_before(to - base)?;
+                }
             }
         }
+        self.has_synced.fetch_or(from < to, Ordering::Relaxed);
         Ok(())
     }
 

@@ -237,7 +237,7 @@ impl CommitLog {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::disk::{Disk, SimDisk};
+    use crate::disk::{CrashKind, Disk, SimDisk};
     use crate::handles::FileHandleCache;
     use crate::{FileSize, StoreOptions};
 
@@ -254,6 +254,38 @@ mod tests {
             log.start_at(log.window_size / 4 * quarters, 0);
             log.prepare(&|_| Ok(())).expect("nothing fails");
             assert_eq!(lock(&log.prepared).is_some(), is_prepared);
+        }
+    }
+
+    #[test]
+    fn only_the_first_sync_of_a_mapped_file_or_of_a_run_saves_the_pages_after_the_log() {
+        const END: usize = 513;
+        const AFTER_END: usize = 64 << 10;
+        let is_lost_after_end = |seed, has_synced: bool, from: u64| {
+            let mut options = StoreOptions::new("/store");
+            (options.commit_log_file_size, options.write_by) =
+                (FileSize::Exactly(1 << 20), WriteMethod::Mapping);
+            let sim = SimDisk::new(seed);
+            let disk: Arc<dyn Disk> = Arc::new(sim.clone());
+            let handles = Arc::new(FileHandleCache::new(Arc::clone(&disk), 4));
+            let log = CommitLog::open(&options, disk, handles).expect("nothing fails");
+            log.add_file(0).expect("nothing fails");
+            if has_synced {
+                log.sync(0, 1).expect("nothing fails");
+            }
+            let file = log.file(0).expect("added above");
+            file.write_at(&[1; AFTER_END + 1], 0).expect("nothing fails");
+            log.sync(from, END as u64).expect("nothing fails");
+            sim.reboot(CrashKind::Power);
+            let content = sim.read_whole(file.path()).expect("readable").expect("the file exists");
+            assert_eq!(content[..END], [1; END]);
+            content[AFTER_END] == 0
+        };
+        for (has_synced, from, can_be_lost) in
+            [(false, 1, false), (true, 0, false), (true, 1, true)]
+        {
+            let is_lost = (0..20).any(|seed| is_lost_after_end(seed, has_synced, from));
+            assert_eq!(is_lost, can_be_lost, "synced before: {has_synced}, from {from}");
         }
     }
 }

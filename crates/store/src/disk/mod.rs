@@ -327,6 +327,9 @@ pub trait DiskFile: Send + Sync + fmt::Debug + 'static {
 
     /// Makes all written content durable, including writes through windows.
     fn sync(&self) -> DiskResult<()>;
+
+    /// Like [`sync`](Self::sync), but the content from `end` on may stay unsynced.
+    fn sync_before(&self, end: u64) -> DiskResult<()>;
 }
 
 /// How writes through a window reach the file.

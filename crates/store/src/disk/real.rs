@@ -520,6 +520,18 @@ impl DiskFile for RealFile {
     fn sync(&self) -> DiskResult<()> {
         self.file.sync_data().map_err(|e| self.error("sync", e))
     }
+
+    fn sync_before(&self, end: u64) -> DiskResult<()> {
+        // On Linux, `msync` is an `fdatasync` of the mapped range, whoever has written its pages. It
+        // does nothing for a file that was opened only to read, so the mapping must be writable.
+        if cfg!(target_os = "linux")
+            && let Ok(len @ 1..) = usize::try_from(end.min(self.len()))
+            && let Ok(map) = MmapOptions::new().len(len).map_raw(&self.file)
+        {
+            return map.flush().map_err(|e| self.error("sync", e));
+        }
+        self.sync()
+    }
 }
 
 #[cfg(test)]

@@ -133,6 +133,11 @@ impl DiskFile for SimFile {
     }
 
     fn sync(&self) -> DiskResult<()> {
-        self.disk.stalling(&self.path, || self.run("sync", |state| state.sync(self.inode)))
+        self.sync_before(u64::MAX)
+    }
+
+    fn sync_before(&self, end: u64) -> DiskResult<()> {
+        let sync = |state: &mut SimDiskState| state.sync_before(self.inode, end);
+        self.disk.stalling(&self.path, || self.run("sync", sync))
     }
 }

@@ -243,6 +243,11 @@ impl SimDiskState {
     }
 
     pub(super) fn sync(&mut self, inode: usize) -> io::Result<()> {
+        self.sync_before(inode, u64::MAX)
+    }
+
+    /// Saves the sectors that have a byte before `end`.
+    pub(super) fn sync_before(&mut self, inode: usize, end: u64) -> io::Result<()> {
         if self.crashes_now() {
             let sectors: Vec<u64> = self.inodes[inode].unsynced.iter().copied().collect();
             for sector in sectors {
@@ -260,7 +265,8 @@ impl SimDiskState {
         }
         let file = &mut self.inodes[inode];
         file.durable.resize(file.content.len(), 0);
-        for sector in std::mem::take(&mut file.unsynced) {
+        let later = file.unsynced.split_off(&end.div_ceil(SECTOR_SIZE));
+        for sector in std::mem::replace(&mut file.unsynced, later) {
             file.save(sector);
         }
         Ok(())
