@@ -20,6 +20,7 @@ type Observer = Box<dyn Fn(&[u8]) + Send + Sync>;
 struct State {
     mode: AtomicU8,
     delay_ms: AtomicU64,
+    delayed_bytes: AtomicU64,
     over: AtomicBool,
     streams: Mutex<Vec<TcpStream>>,
     observer: Option<Observer>,
@@ -106,6 +107,11 @@ impl Relay {
         let delay_ms = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
         self.state.delay_ms.store(delay_ms, Ordering::SeqCst);
     }
+
+    /// Returns the bytes of both directions that were delayed since the start.
+    pub fn delayed_bytes(&self) -> u64 {
+        self.state.delayed_bytes.load(Ordering::SeqCst)
+    }
 }
 
 impl Drop for Relay {
@@ -162,6 +168,9 @@ fn pump(state: &Arc<State>, mut from: TcpStream, mut to: TcpStream, is_from_clie
             observer(&bytes[..len]);
         }
         let delay = Duration::from_millis(state.delay_ms.load(Ordering::SeqCst));
+        if !delay.is_zero() {
+            state.delayed_bytes.fetch_add(len as u64, Ordering::SeqCst);
+        }
         held.fetch_add(len, Ordering::SeqCst);
         if sender.send((Instant::now() + delay, bytes[..len].to_vec())).is_err() {
             break;

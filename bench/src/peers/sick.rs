@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-use skua_interop::{Broker, Host, Kind, wait_until};
+use skua_interop::{Broker, Host, Kind, Relay, wait_until};
 
 use super::{record, source};
 use crate::args::Args;
@@ -60,12 +60,7 @@ pub(super) fn measure(metrics: &mut Metrics, args: &Args) {
         let mut members = group.brokers.iter().zip(&group.relays);
         let (follower, link) = members.find(|(it, _)| it.addr != leader.addr).expect("three");
         let run = match name {
-            SLOW_LINK => {
-                link.delay(DELAY);
-                let run = send(&group, args);
-                link.delay(Duration::ZERO);
-                run
-            }
+            SLOW_LINK => with_slow_link(link, args, || send(&group, args)),
             SLOW_DISK => with_slow_disk(follower, || send(&group, args)),
             SLOW_LEADER => transfer(&group, leader),
             _ => send(&group, args),
@@ -96,6 +91,20 @@ fn transfer(group: &Cluster, leader: &Broker) -> Run {
         })
     });
     Run { value: Some(waited.as_secs_f64()), ..Run::default() }
+}
+
+/// Panics if the follower's copies of the messages did not go through `link`, because the run would
+/// then have measured a healthy group.
+fn with_slow_link(link: &Relay, args: &Args, send: impl FnOnce() -> Run) -> Run {
+    let before = link.delayed_bytes();
+    link.delay(DELAY);
+    let run = send();
+    link.delay(Duration::ZERO);
+    let delayed = link.delayed_bytes() - before;
+    let sent = (run.per_second * f64::from(args.seconds * SENDS.size)) as u64;
+    // The follower is behind, so the last messages are still with the leader.
+    assert!(delayed >= sent / 2, "the slow link has delayed {delayed} of {sent} bytes");
+    run
 }
 
 fn with_slow_disk<T>(member: &Broker, measure: impl FnOnce() -> T) -> T {
