@@ -16,7 +16,6 @@ use skua_protocol::body::{
 };
 use skua_protocol::header::ExtFields;
 use skua_protocol::request::{GetAllSubscriptionGroupConfig, GetAllTopicConfig};
-use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, PhysicalOffset, RequestCode, ResponseCode, json};
 use skua_store::TimerCheckpoint;
 
@@ -57,7 +56,7 @@ impl MasterClient {
     pub fn overrule_log(broker: &Broker, log_end: PhysicalOffset) -> Result<(), MasterSyncError> {
         broker.tables.follows_java.store(true, Ordering::SeqCst);
         let saved = broker.tables.overrule_log(&broker.store, log_end);
-        broker.metadata_log().keep_snapshot(&lock(&broker.tables.log));
+        broker.metadata_log().keep_snapshot(&broker.tables.log.lock());
         saved.map_err(with("the position of the tables"))
     }
 

@@ -1,6 +1,7 @@
 //! The tables that all brokers of one name share, and their files under `config/`. The log has every
 //! change, so the files are only copies: for RocketMQ, and for a log without a snapshot.
 
+pub(crate) mod locking;
 pub(crate) mod log;
 pub(crate) mod pause;
 mod progress;
@@ -36,6 +37,7 @@ use crate::static_topics::{self, StaticTopics};
 use crate::table_change::{MetadataRecord, ReplicatedTable};
 use crate::topic_table::TopicTable;
 use crate::users::UserTable;
+use locking::MetadataLogLock;
 use log::{EntryName, MetadataLogState, MetadataSource};
 use pause::ConsumePause;
 use progress::DeliveryProgress;
@@ -89,7 +91,7 @@ pub(crate) struct MetadataTables {
     pub pause: ConsumePause,
     pub(crate) deleted_topics: DeletedTopics,
     pub quota: TableQuota,
-    pub log: Mutex<MetadataLogState>,
+    pub log: MetadataLogLock,
     /// The epoch in which this broker became master; 0 if it is not master.
     pub mastered: AtomicU64,
     /// A copy of [`MetadataLogState::next`] for the pulls at a follower, which must not wait for the lock.
@@ -174,7 +176,7 @@ impl MetadataTables {
                 log_end,
             )?,
             quota: TableQuota::new(budget),
-            log: Mutex::new(MetadataLogState::from(saved.next)),
+            log: MetadataLogLock::new(MetadataLogState::from(saved.next)),
             mastered: AtomicU64::new(0),
             followed: AtomicU64::new(0),
             knows_pause: AtomicBool::new(false),
@@ -222,7 +224,7 @@ impl MetadataTables {
     ) -> Result<(), SaveError> {
         let next = records_in(store);
         {
-            let mut log = lock(&self.log);
+            let mut log = self.log.lock();
             *log = MetadataLogState::from(next);
             log.source = MetadataSource::Files;
             self.followed.store(next, Ordering::SeqCst);
@@ -255,7 +257,7 @@ impl MetadataTables {
     pub(crate) fn may_follow_java(&self) -> bool {
         self.follows_java.load(Ordering::SeqCst)
             || !self.has_met_skua.load(Ordering::SeqCst)
-                && lock(&self.log).source != MetadataSource::Log
+                && self.log.lock().source != MetadataSource::Log
     }
 
     /// Records from `end` on count, because the log may have been truncated since it was overruled.
@@ -374,7 +376,7 @@ impl MetadataTables {
         now: Millis,
     ) -> Result<(), SaveError> {
         // Read the position first, so that the files are never older than it says.
-        let next = lock(&self.log).kept();
+        let next = self.log.lock().kept();
         self.save_offsets(store)?;
         // Only the master decides which entries are removed.
         if self.orders.is_changed() && role.get() == Role::Master {

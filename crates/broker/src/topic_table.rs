@@ -28,6 +28,7 @@ use crate::copy_on_write_map::CopyOnWriteMap;
 use crate::files::{ConfigFile, LoadError, SaveError};
 use crate::stats::TopicStats;
 use crate::table_change::{CONFIGS_PER_RECORD_MAX, DirtyKeys, MetadataRecord, ReplicatedTable};
+use crate::tables::locking::lock_in_place;
 use crate::tables::quota::{TableEntry, TableQuotaError, TableWriter};
 use attributes::{AttributeError, Attributes};
 
@@ -169,7 +170,7 @@ impl TopicTable {
             }
             // The file has these topics already.
             self.must_save.store(false, Ordering::SeqCst);
-            lock(&self.changes).version = file.data_version;
+            lock_in_place(&self.changes).version = file.data_version;
         }
         Ok(())
     }
@@ -209,7 +210,7 @@ impl TopicTable {
 
     /// Notes the system topics that the log does not have. For a broker that becomes master.
     pub(crate) fn note_new_system_topics(&self) {
-        let mut changes = lock(&self.changes);
+        let mut changes = lock_in_place(&self.changes);
         for name in std::mem::take(&mut changes.unlogged) {
             self.note(&mut changes, &name);
         }
@@ -225,7 +226,7 @@ impl TopicTable {
     }
 
     pub(crate) fn version(&self) -> DataVersion {
-        lock(&self.changes).version
+        lock_in_place(&self.changes).version
     }
 
     /// All topics, sorted by name.
@@ -274,7 +275,7 @@ impl TopicTable {
 
     /// Number of the last change.
     pub(crate) fn last_change(&self) -> u64 {
-        lock(&self.changes).count
+        lock_in_place(&self.changes).count
     }
 
     /// Notes that the name servers know all changes up to this one, or that they took too long.
@@ -314,7 +315,7 @@ impl TopicTable {
         now: Millis,
     ) -> Result<Option<(Arc<Topic>, bool)>, UpdateError> {
         let created = {
-            let mut changes = lock(&self.changes);
+            let mut changes = lock_in_place(&self.changes);
             if let Some(there) = self.get(asked.topic) {
                 self.note_use(&there);
                 return Ok(Some((there, false)));
@@ -349,7 +350,7 @@ impl TopicTable {
         by: &TableWriter<'_>,
         now: Millis,
     ) -> Result<(Arc<Topic>, bool), UpdateError> {
-        let mut changes = lock(&self.changes);
+        let mut changes = lock_in_place(&self.changes);
         let config = match self.get(&config.topic_name) {
             Some(there) if there.config.order == config.order => {
                 self.note_use(&there);
@@ -384,7 +385,7 @@ impl TopicTable {
         now: Millis,
     ) -> Result<(), UpdateError> {
         {
-            let mut changes = lock(&self.changes);
+            let mut changes = lock_in_place(&self.changes);
             let mut altered = Vec::with_capacity(configs.len());
             let is_light = |name: &str| self.light.is_some() && is_lmq(name);
             for config in configs.into_iter().filter(|config| !is_light(&config.topic_name)) {
@@ -416,7 +417,7 @@ impl TopicTable {
         now: Millis,
     ) -> Result<(), SaveError> {
         {
-            let mut changes = lock(&self.changes);
+            let mut changes = lock_in_place(&self.changes);
             let Some(mut config) = self.get(topic).map(|it| it.config.clone()) else {
                 return Ok(());
             };
@@ -430,7 +431,7 @@ impl TopicTable {
     /// Deletes a topic, if it exists.
     pub(crate) fn remove(&self, topic: &str, now: Millis) -> Result<(), SaveError> {
         {
-            let mut changes = lock(&self.changes);
+            let mut changes = lock_in_place(&self.changes);
             // The group may not know yet that the topic does not exist.
             self.note(&mut changes, topic);
             if !self.drop_topic(topic) {
@@ -451,7 +452,7 @@ impl TopicTable {
         topics: impl Iterator<Item = &'a str>,
         now: Millis,
     ) -> Result<(), SaveError> {
-        let mut changes = lock(&self.changes);
+        let mut changes = lock_in_place(&self.changes);
         let mut changed = false;
         for topic in topics.filter_map(|topic| self.get(topic)) {
             if !topic.config.order {
@@ -474,7 +475,7 @@ impl TopicTable {
         table: TopicConfigSerializeWrapper,
     ) -> Result<bool, SaveError> {
         {
-            let mut changes = lock(&self.changes);
+            let mut changes = lock_in_place(&self.changes);
             let mut changed = changes.version != table.data_version;
             for (name, _) in self.topics.entries() {
                 if !table.topic_config_table.contains_key(&*name) {
@@ -508,7 +509,7 @@ impl TopicTable {
         now: Millis,
     ) -> Result<(), SaveError> {
         {
-            let mut changes = lock(&self.changes);
+            let mut changes = lock_in_place(&self.changes);
             changes.version.state_version = state;
             if is_logged {
                 changes.journal.touch();
@@ -523,7 +524,7 @@ impl TopicTable {
     /// topic. With `is_logged`, slaves get the new version, and register it too.
     pub(crate) fn note_new_permission(&self, is_logged: bool, now: Millis) {
         USES_NEW_TOPIC.set(true);
-        let mut changes = lock(&self.changes);
+        let mut changes = lock_in_place(&self.changes);
         changes.version.bump(now);
         changes.are_all_unregistered = true;
         if is_logged {
@@ -535,23 +536,23 @@ impl TopicTable {
     /// Makes the next registration include all topics.
     pub(crate) fn mark_all_unregistered(&self) {
         USES_NEW_TOPIC.set(true);
-        lock(&self.changes).are_all_unregistered = true;
+        lock_in_place(&self.changes).are_all_unregistered = true;
     }
 
     /// Whether name servers may have routes of topics that were deleted here.
     pub(crate) fn has_dead_routes(&self) -> bool {
-        lock(&self.changes).deleted > 0
+        lock_in_place(&self.changes).deleted > 0
     }
 
     /// The next registration has all topics, so that name servers free the routes of the others.
     pub(crate) fn free_dead_routes(&self) {
-        lock(&self.changes).are_all_unregistered = true;
+        lock_in_place(&self.changes).are_all_unregistered = true;
     }
 
     /// The version of the table, and the topics that changed since the last call. `None` stands for
     /// all topics.
     pub(crate) fn take_unregistered(&self) -> (DataVersion, Option<Vec<Arc<Topic>>>) {
-        let mut changes = lock(&self.changes);
+        let mut changes = lock_in_place(&self.changes);
         let (version, names) = (changes.version, std::mem::take(&mut changes.unregistered));
         let are_all = std::mem::take(&mut changes.are_all_unregistered);
         if are_all {
@@ -692,7 +693,7 @@ impl ReplicatedTable for TopicTable {
     }
 
     fn note_entry(&self, name: &str) {
-        let mut changes = lock(&self.changes);
+        let mut changes = lock_in_place(&self.changes);
         if self.topics.contains(name) {
             self.note(&mut changes, name);
         }
@@ -703,21 +704,21 @@ impl ReplicatedTable for TopicTable {
     }
 
     fn take_changes(&self, change: &mut MetadataRecord) {
-        let TopicChangeState { version, journal, .. } = &mut *lock(&self.changes);
+        let TopicChangeState { version, journal, .. } = &mut *lock_in_place(&self.changes);
         let config = |name: &str| self.topics.get(name).map(|topic| topic.config.clone());
         change.topics = journal.take(*version, CONFIGS_PER_RECORD_MAX, config);
         self.has_changes.store(!journal.is_empty(), Ordering::Release);
     }
 
     fn put_back(&self, change: &mut MetadataRecord) {
-        let journal = &mut lock(&self.changes).journal;
+        let journal = &mut lock_in_place(&self.changes).journal;
         journal.put_back(change.topics.take());
         self.has_changes.store(!journal.is_empty(), Ordering::Release);
     }
 
     fn apply_logged(&self, change: &mut MetadataRecord) {
         let Some(logged) = change.topics.take() else { return };
-        let mut changes = lock(&self.changes);
+        let mut changes = lock_in_place(&self.changes);
         changes.journal.replaced_by(&logged);
         self.has_changes.store(!changes.journal.is_empty(), Ordering::Release);
         // Their queues stay, because only a record of the log deletes messages.

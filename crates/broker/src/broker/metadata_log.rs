@@ -16,7 +16,6 @@ use std::sync::atomic::Ordering;
 use skua_protocol::body::{LockBatch, PERM_READ, PERM_WRITE, TopicConfig};
 use skua_protocol::names::METADATA_TOPIC;
 use skua_protocol::record::{Message, NewRecord};
-use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, json};
 use skua_store::{AppendError, Epoch, LeadershipLost, ReadLimits, ReadStatus, Store};
 
@@ -52,7 +51,7 @@ const HANDOVER_TIMEOUT_MS: i64 = 5_000;
 /// Maximum number of records in one read.
 const RECORDS_PER_READ: u64 = 32;
 
-/// The entries of a snapshot that are written at a time. Answers wait meanwhile.
+/// The entries of a snapshot that are written at a time. Answers that depend on the tables wait meanwhile.
 const SNAPSHOT_ENTRIES_PER_WRITE: usize = 1000;
 
 /// The shortest time between two restores of a follower that has entries of its own.
@@ -117,7 +116,7 @@ impl MetadataLog<'_> {
     /// that its tables are the group's.
     #[inline]
     pub(crate) fn leads_tables(&self) -> bool {
-        lock(&self.tables.log).leads(self.epoch())
+        self.tables.log.leads(self.epoch())
     }
 
     /// True if this broker has lost leadership, or lost and regained it, since it became master.
@@ -149,7 +148,7 @@ impl MetadataLog<'_> {
         let is_new_holder =
             |it: &LockBatch| self.tables.locks.has_changes_of(&it.consumer_group, &it.client_id);
         let (ticket, writes) = {
-            let log = lock(&self.tables.log);
+            let log = self.tables.log.lock_async().await;
             let has_changes = self.tables.has_changes();
             (log.ticket(has_changes), has_changes)
         };
@@ -158,7 +157,7 @@ impl MetadataLog<'_> {
         loop {
             // Release the lock before waiting.
             let step = {
-                let mut log = lock(&self.tables.log);
+                let mut log = self.tables.log.lock_async().await;
                 if !log.leads(self.epoch()) || !log.leads(Some(epoch)) {
                     return Err(MetadataCommitError::Lost);
                 }
@@ -201,7 +200,7 @@ impl MetadataLog<'_> {
         &self,
         must_write: bool,
     ) -> Result<PhysicalOffset, MetadataCommitError> {
-        let mut log = lock(&self.tables.log);
+        let mut log = self.tables.log.lock();
         if !log.leads(self.epoch()) {
             return Err(MetadataCommitError::Lost);
         }
@@ -272,7 +271,7 @@ impl MetadataLog<'_> {
     /// Whether an offset was set back in a record that a follower has not read, if it has read
     /// `read` records.
     pub(crate) fn offsets_set_back_since(&self, read: u64) -> bool {
-        read < lock(&self.tables.log).set_back_at()
+        read < self.tables.log.lock().set_back_at()
     }
 
     /// This follower serves no messages until it has read `records` records.
@@ -315,7 +314,7 @@ impl MetadataLog<'_> {
     /// Such entries are dropped unless the leader's records bring them. A slave without a master keeps
     /// them, because its consumers need them.
     fn drop_own_entries(&self, now: Millis) {
-        let mut log = lock(&self.tables.log);
+        let mut log = self.tables.log.lock();
         let since = log.differs_since.take().unwrap_or(now);
         if log.source != MetadataSource::Log
             || log.leads(self.epoch())
@@ -332,7 +331,7 @@ impl MetadataLog<'_> {
     }
 
     fn write_or_follow_tables(&self, now: Millis) {
-        let mut log = lock(&self.tables.log);
+        let mut log = self.tables.log.lock();
         if !log.leads(self.epoch()) {
             // A master that has lost its leadership must not apply the records of its successor
             // yet.
@@ -364,7 +363,7 @@ impl MetadataLog<'_> {
             let (snapshot, epoch) = (self.next_snapshot(&log), self.epoch());
             drop(log);
             let left = self.tables.entry_names();
-            log = lock(&self.tables.log);
+            log = self.tables.log.lock();
             if !log.leads(epoch) {
                 return;
             }
@@ -413,7 +412,7 @@ impl MetadataLog<'_> {
 
     /// Takes the tables from the log at a start. Returns false if they are still those of the files.
     pub(super) fn open_tables(&self) -> Result<bool, LoadError> {
-        let mut log = lock(&self.tables.log);
+        let mut log = self.tables.log.lock();
         self.keep_snapshot(&log);
         let lacks_some =
             || self.records_in_files() == 0 && records_in(self.store) < self.tables.in_files;
@@ -457,7 +456,7 @@ impl MetadataLog<'_> {
 
     /// Applies the whole log. Returns true if the log has a snapshot, and so all tables.
     pub(crate) fn follow_to_end(&self) -> bool {
-        let mut log = lock(&self.tables.log);
+        let mut log = self.tables.log.lock();
         self.follow_tables(&mut log, 0);
         if self.tables.has_changes() || log.source == MetadataSource::Files {
             log.source = MetadataSource::Unchecked;
@@ -711,10 +710,10 @@ impl MetadataLog<'_> {
         let epoch = self.epoch();
         self.tables.follows_java.store(false, Ordering::SeqCst);
         self.tables.has_met_skua.store(true, Ordering::SeqCst);
-        lock(&self.tables.log).give_up();
+        self.tables.log.lock().give_up();
         let is_from_log = self.follow_to_end();
         self.tables.trust_log_from(self.store.appended())?;
-        let mut log = lock(&self.tables.log);
+        let mut log = self.tables.log.lock();
         if log.next() < records_in(self.store)
             || log.source == MetadataSource::Unchecked && log.next() > 0
         {
@@ -751,7 +750,7 @@ impl MetadataLog<'_> {
 
     /// Takes new keys for the users. A leader writes all users with them.
     pub(super) fn set_user_cipher(&self, cipher: UserCipher) {
-        let mut log = lock(&self.tables.log);
+        let mut log = self.tables.log.lock();
         self.tables.users.set_cipher(cipher);
         if log.leads(self.epoch()) && !self.is_blank() && self.tables.users.lead() {
             self.begin_whole_snapshot(&mut log);
@@ -764,7 +763,7 @@ impl MetadataLog<'_> {
     /// Opens the log again, because this broker stays leader after a failed handover.
     pub(crate) fn resume_leading_tables(&self) {
         if let Some(epoch) = self.replication.transition(LogTransition::Reopen) {
-            lock(&self.tables.log).resume_leading(Some(epoch));
+            self.tables.log.lock().resume_leading(Some(epoch));
             self.tables.mastered.store(epoch.0, Ordering::SeqCst);
         }
     }
@@ -777,7 +776,7 @@ impl MetadataLog<'_> {
 
     /// Writes all changes to the log now. Returns false if that fails.
     pub(crate) fn log_tables(&self, now: Millis) -> bool {
-        let mut log = lock(&self.tables.log);
+        let mut log = self.tables.log.lock();
         if log.leads(self.epoch())
             && self.tables.has_changes()
             && let Err(cause) = self.append_changes(&mut log, now)
@@ -809,7 +808,7 @@ impl MetadataLog<'_> {
 
     /// This broker does not lead any more.
     pub(crate) fn stop_leading_tables(&self) {
-        let mut log = lock(&self.tables.log);
+        let mut log = self.tables.log.lock();
         log.give_up();
         self.tables.mastered.store(0, Ordering::SeqCst);
         self.tables.snapshot_due_at.store(u64::MAX, Ordering::Relaxed);

@@ -197,7 +197,7 @@ impl Broker {
 
     /// Whether the tables are from the log, and not from the files in `config/`.
     pub fn has_tables_from_log(&self) -> bool {
-        lock(&self.tables.log).source == MetadataSource::Log
+        self.tables.log.lock().source == MetadataSource::Log
     }
 
     /// Writes the tables of the files to the open log, without becoming master.

@@ -57,7 +57,7 @@ use skua_acl::forwarded;
 use skua_protocol::permission::RequiredPermission;
 use skua_protocol::request_code::ServerKind;
 use skua_protocol::service::{ConnectionId, Peer, Prefetch, Service, ServiceOutcome};
-use skua_protocol::{Command, Millis, QueueId, RequestCode, sync};
+use skua_protocol::{Command, Millis, QueueId, RequestCode};
 
 use crate::broker::Broker;
 use crate::broker::denied::is_send;
@@ -316,7 +316,7 @@ fn with_position(
         return outcome;
     }
     outcome.map(move |mut answer| {
-        let log = sync::lock(&broker.tables.log);
+        let log = broker.tables.log.lock();
         let (field, at) = if is_change {
             (METADATA_POSITION_FIELD, log.next())
         } else {

@@ -121,6 +121,11 @@ impl MetadataLogState {
         self.end
     }
 
+    /// The epoch in which this broker writes the log.
+    pub(crate) fn epoch(&self) -> Option<Epoch> {
+        self.leads
+    }
+
     /// Whether this broker leads in `epoch`.
     pub(crate) fn leads(&self, epoch: Option<Epoch>) -> bool {
         self.leads.is_some() && self.leads == epoch

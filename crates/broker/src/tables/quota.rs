@@ -23,6 +23,7 @@ use skua_protocol::{json, names};
 use skua_store::Store;
 
 use super::MetadataTables;
+use super::locking::lock_in_place;
 use crate::broker::Broker;
 use crate::static_topics::Mapping;
 use crate::table_change::{MetadataRecord, TableChanges};
@@ -347,7 +348,7 @@ impl TableQuota {
     }
 
     pub(crate) fn registration_memory(&self) -> u64 {
-        lock(&self.charges).registration.taken * NAME_SERVER_MEMORY_FACTOR
+        lock_in_place(&self.charges).registration.taken * NAME_SERVER_MEMORY_FACTOR
     }
 
     pub(crate) fn set_name_server_memory(&self, bytes: u64) {

@@ -1,6 +1,7 @@
 mod deleted_topics;
 mod elections;
 mod failed_deletions;
+mod locking;
 mod quota;
 mod user_keys;
 

@@ -6,7 +6,6 @@ use std::fmt::Debug;
 use skua_protocol::names::METADATA_TOPIC;
 use skua_protocol::record::Message;
 use skua_protocol::service::{BoxFuture, ServiceOutcome};
-use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, ResponseCode, json};
 use skua_seeds::Random;
 use skua_store::ReadLimits;
@@ -261,7 +260,7 @@ impl MetadataSimulation {
     }
 
     fn next_of(&self, nth: usize) -> u64 {
-        lock(&self.group.at(nth).broker.tables.log).next()
+        self.group.at(nth).broker.tables.log.lock().next()
     }
 
     /// A follower forwards its commits.
@@ -359,7 +358,7 @@ impl MetadataSimulation {
             assert!(broker.tables.topics.contains(topic), "{topic} is not at {nth}");
         }
         let follows = matches!(broker.role(), Role::Slave(_))
-            && lock(&broker.tables.log).source == MetadataSource::Log
+            && broker.tables.log.lock().source == MetadataSource::Log
             && !broker.tables.has_changes();
         if follows && self.compared[nth].replace(next) != Some(next) {
             let mut tables = Tables::of(&self.group, nth);
