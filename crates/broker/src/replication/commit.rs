@@ -126,6 +126,8 @@ impl Commit {
     pub fn depends_on_tables(&self, broker: &Broker) -> bool {
         self.need.changes_tables()
             || self.need.is_leadership()
+            // The table no longer shows a new topic while another thread writes its record.
+            || self.has_new_topics
             || broker.tables.has_config_changes()
     }
 

@@ -58,3 +58,27 @@ fn a_worker_of_a_single_master_gives_its_tasks_away_while_it_waits_for_a_snapsho
     assert_eq!(master.call(commit(0)).code, 0);
     assert!(GUARD.take().is_none(), "the commit has needed the lock");
 }
+
+#[test]
+fn a_send_to_a_new_topic_waits_while_another_thread_writes_the_record_of_that_topic() {
+    let leader = leader();
+    let tables = &leader.broker.tables;
+    let send = || {
+        let request = Command::request(&leader.message("new", 0, "")).with_body(b"x".to_vec());
+        leader.start(&leader.peer, request).expect_err("not agreed on yet")
+    };
+    leader.asked.hang_name_servers();
+    let writing = tables.log.lock();
+    let _first = send();
+    let record = tables.take_changes(writing.next(), 0);
+    assert!(record.topics.is_some() && !tables.has_config_changes());
+    let mut second = send();
+    leader.asked.revive_name_servers();
+    agree(&leader.store);
+    assert!(poll(&mut second).is_pending(), "the next leader would lack the topic");
+    tables.put_back(record);
+    drop(writing);
+    assert!(poll(&mut second).is_pending(), "not agreed on yet");
+    agree(&leader.store);
+    assert_eq!(ready(second).code, 0);
+}
