@@ -8,6 +8,7 @@
 //! The origin is `u64::MAX` while it is not settled. On a stream, [`frame_len`] reads the
 //! length of a frame from its head.
 
+use bytes::Bytes;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 
 use skua_store::ExpiredQueue;
@@ -24,8 +25,68 @@ const FORMAT_VERSION: u8 = 1;
 const KIND_RAFT: u8 = 2;
 const ENTRIES_MAX: usize = 1 << 16;
 const CONTEXT_LEN_MAX: usize = 64;
+/// A frame refers to the data of an entry from this length on. Shorter data is faster to copy.
+const SHARED_LEN_MIN: usize = 16 << 10;
 /// The origin in the frames of a member that has no settled one.
 pub(crate) const NO_ORIGIN: u64 = u64::MAX;
+
+/// A frame to send. The frames for all followers share the data of long entries.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OutgoingFrame {
+    /// All bytes but those of `shared`.
+    own: Vec<u8>,
+    shared: Vec<SharedData>,
+}
+
+/// The data of an entry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct SharedData {
+    /// The number of the frame's own bytes before it.
+    at: usize,
+    bytes: Bytes,
+    crc: u32,
+}
+
+impl From<Vec<u8>> for OutgoingFrame {
+    fn from(own: Vec<u8>) -> Self {
+        Self { own, shared: Vec::new() }
+    }
+}
+
+impl OutgoingFrame {
+    /// The length on the wire, in bytes.
+    pub fn encoded_len(&self) -> usize {
+        self.own.len() + self.shared.iter().map(|data| data.bytes.len()).sum::<usize>()
+    }
+
+    /// The bytes on the wire, in their order. A slice may be empty.
+    pub fn slices(&self) -> impl Iterator<Item = &[u8]> {
+        let mut from = 0;
+        let pairs = self.shared.iter().flat_map(move |data| {
+            [&self.own[std::mem::replace(&mut from, data.at)..data.at], &data.bytes[..]]
+        });
+        pairs.chain([&self.own[self.shared.last().map_or(0, |data| data.at)..]])
+    }
+
+    /// A copy of the bytes on the wire.
+    pub fn to_vec(&self) -> Vec<u8> {
+        Vec::from_iter(self.slices()).concat()
+    }
+
+    /// Fills in the length and the [`checksum`]. Shared data is not read again for that.
+    fn finish(&mut self) {
+        let len = (self.encoded_len() - FRAME_HEADER_LEN) as u32;
+        self.own[48..52].copy_from_slice(&len.to_be_bytes());
+        let (mut hasher, mut from) = (crc32fast::Hasher::new(), FRAME_HEADER_LEN);
+        hasher.update(&self.own[..FRAME_HEADER_LEN - 4]);
+        for SharedData { at, bytes, crc } in &self.shared {
+            hasher.update(&self.own[std::mem::replace(&mut from, *at)..*at]);
+            hasher.combine(&crc32fast::Hasher::new_with_initial_len(*crc, bytes.len() as u64));
+        }
+        hasher.update(&self.own[from..]);
+        self.own[52..56].copy_from_slice(&hasher.finalize().to_be_bytes());
+    }
+}
 
 /// The sender, the receiver, and the log that the sender has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -159,8 +220,8 @@ pub fn is_append_or_heartbeat(frame: &[u8], term: u64) -> bool {
     })
 }
 
-pub(crate) fn encode(head: &FrameHeader, body: &FrameBody) -> Vec<u8> {
-    let mut out = Vec::with_capacity(FRAME_HEADER_LEN + 128);
+pub(crate) fn encode(head: &FrameHeader, body: &FrameBody) -> OutgoingFrame {
+    let (mut out, mut shared) = (Vec::with_capacity(FRAME_HEADER_LEN + 128), Vec::new());
     out.extend(MAGIC);
     out.extend([FORMAT_VERSION, kind(body), 0, 0]);
     put_words(&mut out, &[head.group, head.origin, head.incarnation, head.from, head.to]);
@@ -170,9 +231,9 @@ pub(crate) fn encode(head: &FrameHeader, body: &FrameBody) -> Vec<u8> {
             put_words(&mut out, &[hello.peers, hello.term, hello.first, hello.last]);
             hello.first_members.encode(&mut out);
         }
-        FrameBody::Raft(message) => encode_message(message, &mut out),
+        FrameBody::Raft(message) => encode_message(message, &mut out, &mut shared),
         FrameBody::Offer(offer) => {
-            encode_message(&offer.message, &mut out);
+            encode_message(&offer.message, &mut out, &mut shared);
             let metadata = offer.message.get_snapshot().get_metadata();
             put_words(&mut out, &[metadata.index, metadata.term, offer.end]);
             offer.members.encode(&mut out);
@@ -207,11 +268,9 @@ pub(crate) fn encode(head: &FrameHeader, body: &FrameBody) -> Vec<u8> {
             }
         }
     }
-    let len = (out.len() - FRAME_HEADER_LEN) as u32;
-    out[48..52].copy_from_slice(&len.to_be_bytes());
-    let crc = checksum(&out);
-    out[52..56].copy_from_slice(&crc.to_be_bytes());
-    out
+    let mut frame = OutgoingFrame { own: out, shared };
+    frame.finish();
+    frame
 }
 
 /// CRC of the whole frame except the CRC itself. The head is included, because a wrong head does as
@@ -242,7 +301,8 @@ fn kind(body: &FrameBody) -> u8 {
     }
 }
 
-pub(crate) fn decode(frame: &[u8]) -> Result<(FrameHeader, FrameBody), FrameError> {
+/// The data of entries is not copied, but refers to `frame`.
+pub(crate) fn decode(frame: &Bytes) -> Result<(FrameHeader, FrameBody), FrameError> {
     if frame_len(frame)? != frame.len() {
         return Err(FrameError::Malformed("length"));
     }
@@ -270,8 +330,8 @@ pub(crate) fn decode(frame: &[u8]) -> Result<(FrameHeader, FrameBody), FrameErro
             last: reader.u64()?,
             first_members: Membership::decode(&mut reader)?,
         }),
-        KIND_RAFT => FrameBody::Raft(decode_message(&mut reader, &head)?),
-        3 => FrameBody::Offer(decode_offer(&mut reader, &head)?),
+        KIND_RAFT => FrameBody::Raft(decode_message(frame, &mut reader, &head)?),
+        3 => FrameBody::Offer(decode_offer(frame, &mut reader, &head)?),
         4 => FrameBody::EntriesLost { term: reader.u64()?, last: reader.u64()? },
         5 => FrameBody::AskLastEntry,
         6 => FrameBody::LastEntry { term: reader.u64()?, last: reader.u64()? },
@@ -316,7 +376,7 @@ pub(crate) fn decode(frame: &[u8]) -> Result<(FrameHeader, FrameBody), FrameErro
     Ok((head, body))
 }
 
-fn encode_message(message: &Message, out: &mut Vec<u8>) {
+fn encode_message(message: &Message, out: &mut Vec<u8>, shared: &mut Vec<SharedData>) {
     out.push(message.get_msg_type() as u8);
     out.push(u8::from(message.reject));
     let words = [
@@ -332,8 +392,8 @@ fn encode_message(message: &Message, out: &mut Vec<u8>) {
     put_words(out, &words);
     put_short(out, &message.context);
     out.extend((message.entries.len() as u32).to_be_bytes());
-    let data: usize = message.entries.iter().map(|entry| entry.data.len() + 64).sum();
-    out.reserve(data);
+    let lens = message.entries.iter().map(|entry| entry.data.len());
+    out.reserve(lens.map(|len| if len < SHARED_LEN_MIN { len + 64 } else { 64 }).sum());
     for entry in message.entries.iter() {
         let kind = kind_of(entry);
         out.push(kind as u8);
@@ -341,7 +401,13 @@ fn encode_message(message: &Message, out: &mut Vec<u8>) {
         put_short(out, &entry.context);
         let data: &[u8] = if kind == EntryKind::Data { &entry.data } else { &[] };
         out.extend((data.len() as u32).to_be_bytes());
-        out.extend(data);
+        if data.len() >= SHARED_LEN_MIN
+            && let Ok(DataHeader { crc, .. }) = DataHeader::decode(&entry.context)
+        {
+            shared.push(SharedData { at: out.len(), bytes: entry.data.clone(), crc });
+        } else {
+            out.extend(data);
+        }
     }
 }
 
@@ -364,7 +430,11 @@ fn message_type(code: u8) -> Option<MessageType> {
     allowed.into_iter().find(|allowed| *allowed as u8 == code)
 }
 
-fn decode_message(reader: &mut WireReader<'_>, head: &FrameHeader) -> Result<Message, FrameError> {
+fn decode_message(
+    frame: &Bytes,
+    reader: &mut WireReader<'_>,
+    head: &FrameHeader,
+) -> Result<Message, FrameError> {
     let kind = message_type(reader.u8()?).ok_or(FrameError::Malformed("kind of message"))?;
     let mut message = Message { from: head.from, to: head.to, ..Message::default() };
     message.set_msg_type(kind);
@@ -389,7 +459,7 @@ fn decode_message(reader: &mut WireReader<'_>, head: &FrameHeader) -> Result<Mes
     let mut entries = Vec::with_capacity(count.min(1024));
     let (mut term, mut end) = (message.log_term, None);
     for nth in 0..count as u64 {
-        let entry = decode_entry(reader, message.index + 1 + nth, &mut end)?;
+        let entry = decode_entry(frame, reader, message.index + 1 + nth, &mut end)?;
         if entry.term < term || entry.term > message.term {
             return wrong("terms are out of order");
         }
@@ -401,6 +471,7 @@ fn decode_message(reader: &mut WireReader<'_>, head: &FrameHeader) -> Result<Mes
 }
 
 fn decode_entry(
+    frame: &Bytes,
     reader: &mut WireReader<'_>,
     index: u64,
     end: &mut Option<u64>,
@@ -433,7 +504,7 @@ fn decode_entry(
         }
     }
     entry.context = context.to_vec().into();
-    entry.data = data.to_vec().into();
+    entry.data = frame.slice_ref(data);
     Ok(entry)
 }
 
@@ -448,10 +519,11 @@ fn check_length(at: u64, len: u32, flags: u8, data: usize) -> Result<(), FrameEr
 }
 
 fn decode_offer(
+    frame: &Bytes,
     reader: &mut WireReader<'_>,
     head: &FrameHeader,
 ) -> Result<SnapshotOffer, FrameError> {
-    let mut message = decode_message(reader, head)?;
+    let mut message = decode_message(frame, reader, head)?;
     if message.get_msg_type() != MessageType::MsgSnapshot {
         return Err(FrameError::Malformed("an offer with another kind of message"));
     }

@@ -52,7 +52,7 @@ const IN_DOUBT_VOTE_CONTEXT: &[u8] = b"?";
 pub enum RaftEffect {
     Send {
         to: PeerId,
-        frame: Vec<u8>,
+        frame: frame::OutgoingFrame,
     },
     /// Sync everything with `Store::flush_now`, then call [`RaftNode::synced`].
     Sync {

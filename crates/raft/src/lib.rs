@@ -68,7 +68,7 @@ mod wire;
 
 pub use cold_read::LogRead;
 pub use error::{ChangeError, FrameError, GroupError, OpenError};
-pub use frame::{FRAME_HEADER_LEN, frame_len, is_append_or_heartbeat};
+pub use frame::{FRAME_HEADER_LEN, OutgoingFrame, frame_len, is_append_or_heartbeat};
 pub use group::{RaftEffect, RaftNode, SenderKind, prepare_store};
 pub use members::MembershipChange;
 pub use options::{IN_FLIGHT_BYTES_MAX, LostWrites, Peer, PeerId, RaftOptions};

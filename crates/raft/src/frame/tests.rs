@@ -8,6 +8,14 @@ use crate::options::{Peer, PeerId};
 
 const HEAD: FrameHeader = FrameHeader { group: 5, origin: 0, incarnation: 3, from: 2, to: 1 };
 
+fn encode(head: &FrameHeader, body: &FrameBody) -> Vec<u8> {
+    super::encode(head, body).to_vec()
+}
+
+fn decode(frame: &[u8]) -> Result<(FrameHeader, FrameBody), FrameError> {
+    super::decode(&Bytes::copy_from_slice(frame))
+}
+
 fn members() -> Membership {
     let peer = |id| Peer { id: PeerId(id), address: format!("host{id}:40911") };
     Membership::of(&[peer(1), peer(2), peer(3)])
@@ -180,4 +188,29 @@ fn entries_must_follow_each_other_and_be_what_they_say() {
         message.set_msg_type(kind);
         assert!(refused(message), "no peer may send {kind:?}");
     }
+}
+
+#[test]
+fn the_data_of_a_long_entry_is_copied_neither_into_a_frame_nor_out_of_it() {
+    let (mut message, mut at) = (append(), 0);
+    let lens = [SHARED_LEN_MIN, 100, 3 * SHARED_LEN_MIN + 1, SHARED_LEN_MIN];
+    let entries = lens.into_iter().zip(message.index + 1..).map(|(len, index)| {
+        let data = Bytes::from_iter((0..len).map(|nth| (nth as u64 * index % 251) as u8));
+        let crc = crc32fast::hash(&data);
+        let context =
+            DataHeader { at, len: len as u32, flags: 0, messages: 1, crc }.encode().into();
+        at += len as u64;
+        Entry { index, term: message.term, context, data, ..Entry::default() }
+    });
+    message.entries = Vec::from_iter(entries).into();
+    let sent = super::encode(&HEAD, &FrameBody::Raft(message.clone()));
+    for entry in message.entries.iter() {
+        let is_shared = sent.slices().any(|slice| slice.as_ptr() == entry.data.as_ptr());
+        assert_eq!(is_shared, entry.data.len() >= SHARED_LEN_MIN);
+    }
+    let frame = Bytes::from(sent.to_vec());
+    assert_eq!(frame.len(), sent.encoded_len());
+    let Ok((HEAD, FrameBody::Raft(read))) = super::decode(&frame) else { panic!("not read") };
+    assert_eq!(read, message);
+    assert!(read.entries.iter().all(|entry| frame.as_ptr_range().contains(&entry.data.as_ptr())));
 }

@@ -1,5 +1,6 @@
 //! Takes frames from other members, and starts a new group.
 
+use bytes::Bytes;
 use raft::eraftpb::{Message, MessageType};
 use skua_protocol::Millis;
 
@@ -47,7 +48,7 @@ pub enum SenderKind {
 impl RaftNode {
     /// Takes a frame from `from`. A frame that is not valid for this group is dropped and listed in
     /// `Status::troubles`.
-    pub fn receive(&mut self, from: PeerId, frame: &[u8]) -> Result<SenderKind, GroupError> {
+    pub fn receive(&mut self, from: PeerId, frame: &Bytes) -> Result<SenderKind, GroupError> {
         let checked = frame::decode(frame).and_then(|(head, body)| {
             self.check_head(from, &head)?;
             Ok((head, body))

@@ -17,7 +17,9 @@ fn seal(frame: &mut [u8]) {
 
 fn receive(cluster: &mut Cluster, from: u64, to: u64, frame: &[u8]) {
     let node = cluster.nodes.get_mut(&to).expect("a member");
-    node.run(|incarnation| incarnation.group.receive(PeerId(from), frame).map(drop));
+    node.run(|incarnation| {
+        incarnation.group.receive(PeerId(from), &frame.to_vec().into()).map(drop)
+    });
     assert!(node.died().is_none());
 }
 

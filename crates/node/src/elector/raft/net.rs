@@ -30,8 +30,11 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use bytes::{Buf, Bytes, BytesMut};
 use skua_protocol::sync::lock;
-use skua_raft::{FRAME_HEADER_LEN, PeerId, RaftNodeStatus, RaftOptions, SenderKind, frame_len};
+use skua_raft::{
+    FRAME_HEADER_LEN, OutgoingFrame, PeerId, RaftNodeStatus, RaftOptions, SenderKind, frame_len,
+};
 use skua_remoting::canonical;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, BufReader};
 
@@ -47,6 +50,10 @@ const MAGIC: &[u8; 8] = b"SKUAPEER";
 const ADDRESS_LEN_MAX: usize = 255;
 /// The most bytes of a frame. The entries of one message have 1 MiB, or a single longer record.
 const FRAME_LEN_MAX: usize = 64 << 20;
+/// The usual size of a connection's buffer.
+const READ_BUFFER_LEN: usize = 256 << 10;
+/// A buffer grows by at most this much at a time, because a peer may not send what it announces.
+const READ_AHEAD_LEN_MAX: usize = 1 << 20;
 /// The most brokers that may be connected here.
 const INBOUND_PEERS_MAX: usize = 32;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -61,7 +68,7 @@ pub(crate) enum PeerEvent {
 /// A received frame.
 pub(crate) struct IncomingFrame {
     pub connection: Arc<InboundConnection>,
-    pub frame: Vec<u8>,
+    pub frame: Bytes,
     budget: Arc<AtomicUsize>,
 }
 
@@ -207,7 +214,7 @@ impl PeerNetwork {
     }
 
     /// Sends a frame, or drops it if it cannot be sent now.
-    pub(crate) fn send(&self, to: PeerId, frame: Vec<u8>) {
+    pub(crate) fn send(&self, to: PeerId, frame: OutgoingFrame) {
         if let Some(peer) = lock(&self.peers).get(&to) {
             peer.queue.send(frame);
         }
@@ -341,7 +348,7 @@ impl PeerNetwork {
             Arc::new(runtime.timeout(HANDSHAKE_TIMEOUT, self.greeted(&mut stream, host)).await??);
         permit.prove();
         let (stream, silence) = AckReader::new(runtime, stream);
-        let stream = BufReader::with_capacity(256 << 10, stream);
+        let stream = FrameReader { stream, buffer: BytesMut::new() };
         let received = tokio::select! {
             biased;
             received = self.receive(stream, &connection, member) => received,
@@ -363,36 +370,29 @@ impl PeerNetwork {
 
     async fn receive(
         &self,
-        mut stream: impl AsyncRead + Unpin,
+        mut stream: FrameReader<impl AsyncRead + Unpin>,
         connection: &Arc<InboundConnection>,
         member: &RaftHandle,
     ) -> io::Result<()> {
         let runtime = &self.runtime;
-        let mut head = [0; FRAME_HEADER_LEN];
         loop {
-            stream.read_exact(&mut head[..4]).await?;
+            let is_ping = stream.peek(PING_MAGIC.len()).await? == PING_MAGIC;
             if connection.is_foreign_peer.load(Ordering::Relaxed) {
                 // Without acknowledgements, the sender gives up and looks its peer's name up again.
                 runtime.sleep(ACK_TIMEOUT).await;
                 return Ok(());
             }
-            if &head[..4] == PING_MAGIC {
+            if is_ping {
+                stream.buffer.advance(PING_MAGIC.len());
                 continue;
             }
-            stream.read_exact(&mut head[4..]).await?;
-            let len = frame_len(&head).map_err(io::Error::other)?;
+            let len = frame_len(stream.peek(FRAME_HEADER_LEN).await?).map_err(io::Error::other)?;
             if len > FRAME_LEN_MAX {
                 return Err(io::Error::other(format!(
                     "a frame has {len} bytes, which is too long"
                 )));
             }
-            let mut frame = Vec::with_capacity(len.min(1 << 20));
-            frame.extend_from_slice(&head);
-            let read =
-                (&mut stream).take((len - FRAME_HEADER_LEN) as u64).read_to_end(&mut frame).await?;
-            if read < len - FRAME_HEADER_LEN {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
+            let frame = stream.take(len).await?;
             let held = self.held.fetch_add(len, Ordering::Relaxed);
             if held > 0 && held + len > runtime.system().memory().raft_received() {
                 // The group cannot keep up. The frame is dropped as if it were lost on the way.
@@ -437,6 +437,41 @@ impl PeerNetwork {
     }
 }
 
+/// Reads from a connection into a buffer that the frames share, so that they need no copy.
+struct FrameReader<S> {
+    stream: S,
+    buffer: BytesMut,
+}
+
+impl<S: AsyncRead + Unpin> FrameReader<S> {
+    /// Returns the next `len` bytes, and leaves them in the buffer.
+    async fn peek(&mut self, len: usize) -> io::Result<&[u8]> {
+        while self.buffer.len() < len {
+            let missing = (len - self.buffer.len()).min(READ_AHEAD_LEN_MAX);
+            let wanted = missing.max(READ_BUFFER_LEN.saturating_sub(self.buffer.len()));
+            // Waiting frames keep their buffer. Its rest is used up first, or each would keep a whole one.
+            if !self.buffer.try_reclaim(wanted) && self.buffer.spare_capacity_mut().len() < missing
+            {
+                self.buffer.reserve(wanted);
+            }
+            if self.stream.read_buf(&mut self.buffer).await? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+        }
+        Ok(&self.buffer[..len])
+    }
+
+    async fn take(&mut self, len: usize) -> io::Result<Bytes> {
+        self.peek(len).await?;
+        let frame = self.buffer.split_to(len).freeze();
+        if len > READ_AHEAD_LEN_MAX {
+            // The connection must not keep the memory of its longest frame.
+            self.buffer = BytesMut::from(&self.buffer[..]);
+        }
+        Ok(frame)
+    }
+}
+
 /// The address at which a member is called. `logged` is from the group's log, `configured` from this
 /// member's configuration, and `announced` from the other member's connection.
 ///
@@ -473,7 +508,36 @@ fn log_end(addr: std::net::SocketAddr, error: &io::Error) {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt;
+
     use super::*;
+
+    #[test]
+    fn frames_that_wait_keep_their_bytes_and_share_their_memory() {
+        /// Gives at most 1,000 bytes for each read.
+        struct Trickle<'a>(&'a [u8]);
+        impl AsyncRead for Trickle<'_> {
+            fn poll_read(
+                mut self: std::pin::Pin<&mut Self>,
+                _: &mut std::task::Context<'_>,
+                into: &mut tokio::io::ReadBuf<'_>,
+            ) -> std::task::Poll<io::Result<()>> {
+                let (now, later) = self.0.split_at(self.0.len().min(into.remaining()).min(1000));
+                into.put_slice(now);
+                self.0 = later;
+                std::task::Poll::Ready(Ok(()))
+            }
+        }
+        let lens = [1000, 1000, 7, READ_BUFFER_LEN, 3 * READ_AHEAD_LEN_MAX, 100];
+        let sent = Vec::from_iter((0..lens.iter().sum()).map(|nth: usize| (nth % 251) as u8));
+        let mut reader = FrameReader { stream: Trickle(&sent), buffer: BytesMut::new() };
+        let mut take = |len| reader.take(len).now_or_never().expect("the stream never waits");
+        let frames = lens.map(|len| take(len).expect("a whole frame"));
+        assert_eq!(take(1).expect_err("no bytes").kind(), io::ErrorKind::UnexpectedEof);
+        assert!(frames.concat() == sent);
+        assert_eq!(frames[0].as_ptr_range().end, frames[1].as_ptr());
+        assert!(reader.buffer.capacity() <= 2 * READ_BUFFER_LEN);
+    }
 
     #[test]
     fn the_configured_address_wins_unless_the_member_announces_the_logged_one() {

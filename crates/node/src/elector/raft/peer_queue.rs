@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::future::poll_fn;
-use std::io;
+use std::io::{self, IoSlice};
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -12,6 +12,7 @@ use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use skua_protocol::sync::lock;
+use skua_raft::OutgoingFrame;
 use skua_remoting::DialError;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::sync::{Notify, watch};
@@ -42,7 +43,7 @@ pub(crate) struct PeerQueue {
 struct SendBuffer {
     /// The connection, if it is greeted.
     stream: Option<Box<dyn Stream>>,
-    waiting: VecDeque<Vec<u8>>,
+    waiting: VecDeque<OutgoingFrame>,
     /// The bytes of all waiting frames.
     bytes: usize,
     /// The bytes of the first waiting frame that are already written.
@@ -61,11 +62,18 @@ impl SendBuffer {
             self.is_behind = false;
             return Poll::Ready(Ok(true));
         };
-        match ready!(stream.poll_write(context, &frame[self.written..]))? {
+        let mut slices = Vec::from_iter(frame.slices().map(IoSlice::new));
+        let mut rest = &mut slices[..];
+        IoSlice::advance_slices(&mut rest, self.written);
+        let written = match rest {
+            [only] => stream.poll_write(context, only),
+            _ => stream.poll_write_vectored(context, rest),
+        };
+        match ready!(written)? {
             0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
             len => self.written += len,
         }
-        if self.written == frame.len() {
+        if self.written == frame.encoded_len() {
             self.bytes -= std::mem::take(&mut self.written);
             self.waiting.pop_front();
         }
@@ -103,12 +111,14 @@ impl PeerQueue {
     }
 
     /// Sends a frame, or drops it if too many bytes wait.
-    pub(crate) fn send(&self, frame: Vec<u8>) {
+    pub(crate) fn send(&self, frame: OutgoingFrame) {
         let mut out = self.out();
-        if out.bytes + frame.len() > QUEUED_BYTES_MAX || out.waiting.len() >= QUEUED_FRAMES_MAX {
+        if out.bytes + frame.encoded_len() > QUEUED_BYTES_MAX
+            || out.waiting.len() >= QUEUED_FRAMES_MAX
+        {
             return;
         }
-        out.bytes += frame.len();
+        out.bytes += frame.encoded_len();
         out.waiting.push_back(frame);
         if !out.is_behind && !out.write_now() {
             out.is_behind = true;
@@ -142,7 +152,7 @@ impl PeerQueue {
         };
         let pings = async {
             loop {
-                self.send(PING_MAGIC.to_vec());
+                self.send(PING_MAGIC.to_vec().into());
                 runtime.sleep(PING_INTERVAL).await;
             }
         };
@@ -243,7 +253,7 @@ mod tests {
         let (queue, (stream, _peer)) = (PeerQueue::default(), tokio::io::duplex(25));
         queue.out().stream = Some(Box::new(stream));
         for waiting in [0, 0, 10, 20] {
-            queue.send(vec![1; 10]);
+            queue.send(vec![1; 10].into());
             assert_eq!(queue.out().bytes, waiting);
         }
     }

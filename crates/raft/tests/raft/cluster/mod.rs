@@ -238,7 +238,7 @@ impl Cluster {
         node.says_whole(status.whole, self.now);
         for effect in effects {
             match effect {
-                RaftEffect::Send { to, frame } => self.post(id, to.0, frame),
+                RaftEffect::Send { to, frame } => self.post(id, to.0, frame.to_vec()),
                 RaftEffect::Sync { number } => {
                     let slow = self.random.one_in(200);
                     let takes = 1 + self.random.below(if slow { 400 } else { 6 }) as i64;

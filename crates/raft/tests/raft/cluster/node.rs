@@ -285,7 +285,7 @@ impl Node {
                 incarnation.group.peer_disconnected(PeerId(from));
                 Ok(())
             } else {
-                incarnation.group.receive(PeerId(from), frame).map(drop)
+                incarnation.group.receive(PeerId(from), &frame.to_vec().into()).map(drop)
             }
         });
     }

@@ -64,7 +64,8 @@ fn run(edits: &[u8]) -> Result<bool, GroupError> {
             for effect in node.effects() {
                 let (node, store) = &mut members[from];
                 match effect {
-                    RaftEffect::Send { to, mut frame } => {
+                    RaftEffect::Send { to, frame } => {
+                        let mut frame = frame.to_vec();
                         // Each kind has its own numbers, so that heartbeats do not get most edits.
                         let count = counts.entry(frame[KIND_AT]).or_default();
                         edit(&mut frame, *count, 16, edits);
@@ -72,7 +73,7 @@ fn run(edits: &[u8]) -> Result<bool, GroupError> {
                         let _ = (frame_len(&frame), is_append_or_heartbeat(&frame, 1));
                         seal(&mut frame);
                         if let Some((node, _)) = members.get_mut(to.0.wrapping_sub(1) as usize) {
-                            node.receive(PeerId(from as u64 + 1), &frame)?;
+                            node.receive(PeerId(from as u64 + 1), &frame.into())?;
                         }
                     }
                     RaftEffect::Sync { number } => {
