@@ -73,7 +73,8 @@ impl OutgoingFrame {
         Vec::from_iter(self.slices()).concat()
     }
 
-    /// Fills in the length and the [`checksum`]. Shared data is not read again for that.
+    /// Fills in the length and the [`checksum`]. Shared data is not read again for that, so
+    /// damage to it also makes the checksum of the frame wrong.
     fn finish(&mut self) {
         let len = (self.encoded_len() - FRAME_HEADER_LEN) as u32;
         self.own[48..52].copy_from_slice(&len.to_be_bytes());

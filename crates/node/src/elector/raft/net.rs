@@ -52,7 +52,7 @@ const ADDRESS_LEN_MAX: usize = 255;
 const FRAME_LEN_MAX: usize = 64 << 20;
 /// The usual size of a connection's buffer.
 const READ_BUFFER_LEN: usize = 256 << 10;
-/// A buffer grows by at most this much at a time, because a peer may not send what it announces.
+/// A buffer asks for at most this much room at a time, because a peer may not send what it announces.
 const READ_AHEAD_LEN_MAX: usize = 1 << 20;
 /// The most brokers that may be connected here.
 const INBOUND_PEERS_MAX: usize = 32;
@@ -393,12 +393,11 @@ impl PeerNetwork {
                 )));
             }
             let frame = stream.take(len).await?;
-            let held = self.held.fetch_add(len, Ordering::Relaxed);
-            if held > 0 && held + len > runtime.system().memory().raft_received() {
+            let Some(frame) = admit(frame, &self.held, runtime.system().memory().raft_received())
+            else {
                 // The group cannot keep up. The frame is dropped as if it were lost on the way.
-                self.held.fetch_sub(len, Ordering::Relaxed);
                 continue;
-            }
+            };
             let (connection, budget) = (connection.clone(), self.held.clone());
             member.hear(PeerEvent::Frame(IncomingFrame { connection, frame, budget }));
             if member.is_dispatch_due() {
@@ -435,6 +434,20 @@ impl PeerNetwork {
             is_member,
         })
     }
+}
+
+/// Counts a received frame in `held`. Returns `None` if the waiting frames would have more than `held_max`
+/// bytes. A frame that must wait after others is copied, because it would keep a whole buffer alive.
+fn admit(frame: Bytes, held: &AtomicUsize, held_max: usize) -> Option<Bytes> {
+    let before = held.fetch_add(frame.len(), Ordering::Relaxed);
+    if before == 0 {
+        return Some(frame);
+    }
+    if before + frame.len() > held_max {
+        held.fetch_sub(frame.len(), Ordering::Relaxed);
+        return None;
+    }
+    Some(Bytes::copy_from_slice(&frame))
 }
 
 /// Reads from a connection into a buffer that the frames share, so that they need no copy.
@@ -513,7 +526,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_that_wait_keep_their_bytes_and_share_their_memory() {
+    fn only_one_waiting_frame_keeps_its_buffer_alive() {
+        let held = AtomicUsize::new(0);
+        let admitted = [(); 3].map(|()| {
+            let buffer = Bytes::from(vec![1; READ_BUFFER_LEN]);
+            admit(buffer.slice(..100), &held, 250).map(|_frame| !buffer.is_unique())
+        });
+        assert_eq!(admitted, [Some(true), Some(false), None]);
+        assert_eq!(held.load(Ordering::Relaxed), 200);
+    }
+
+    #[test]
+    fn frames_keep_their_bytes_and_share_the_buffer() {
         /// Gives at most 1,000 bytes for each read.
         struct Trickle<'a>(&'a [u8]);
         impl AsyncRead for Trickle<'_> {
