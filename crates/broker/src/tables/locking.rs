@@ -24,7 +24,7 @@ pub(crate) struct MetadataLogLock {
     released: Notify,
 }
 
-/// What the state was when its lock was last released.
+/// A copy of two facts of the state, from the last release of its lock.
 #[derive(Clone, Copy)]
 struct Summary {
     epoch: Option<Epoch>,
