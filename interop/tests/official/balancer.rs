@@ -67,7 +67,8 @@ impl BalancedGroup {
 
         let file = scene.path().join("haproxy.cfg");
         // Without a limit, HAProxy takes memory for as many connections as it may open files.
-        fs::write(&file, format!("global\n    maxconn 100\n{config}")).expect("a file");
+        // Java 5 opens one for each thread that repeats a send.
+        fs::write(&file, format!("global\n    maxconn 1000\n{config}")).expect("a file");
         let mut command = child_command("/usr/sbin/haproxy");
         command.args(["-db", "-f"]).arg(file);
         let mut balancer = Process::start(&mut command, scene.path().join("balancer.log"));
@@ -102,18 +103,18 @@ impl BalancedGroup {
         let (_, machine) = &self.members[self.wait_complete()];
         machine.ip("link set eth0 down");
         let lost = Instant::now();
-        wait_events(drivers, word);
+        wait_events(drivers, word, 50);
         machine.ip("link set eth0 up");
         lost
     }
 }
 
-/// Waits until each driver reports `word` for more messages than can be under way now.
-fn wait_events(drivers: &[Driver], word: &str) {
+/// Waits until each driver reports `word` for `count` more messages.
+fn wait_events(drivers: &[Driver], word: &str, count: usize) {
     let before: Vec<_> = drivers.iter().map(|driver| driver.event_count(word)).collect();
     for (driver, before) in drivers.iter().zip(before) {
         wait_until("more messages", LIMIT, || {
-            (driver.event_count(word) > before + 50).then_some(())
+            (driver.event_count(word) > before + count).then_some(())
         });
     }
 }
@@ -133,10 +134,11 @@ fn clients_follow_the_leader_without_a_new_route() {
     let mut consumer = Driver::start(&group.scene, Client::Java5, &group.external);
     consumer.run(&format!("consumer c group=readers topic={TOPIC} kind=concurrent {never}"));
     let options = format!("{never} timeout=3000");
+    // With a second thread, Java 5 can miss the end of its connection.
     let start =
-        |client| flood(&group.scene, client, &group.external, &options, "threads=2 pause=10");
+        |client| flood(&group.scene, client, &group.external, &options, "threads=1 pause=10");
     let mut producers = [Client::Java5, Client::Java4].map(start);
-    wait_events(&producers, "sent");
+    wait_events(&producers, "sent", 50);
 
     group.lose_leader(&producers, "sent");
     let next = format!("n{}", (group.wait_complete() + 1) % MEMBERS);
@@ -144,10 +146,10 @@ fn clients_follow_the_leader_without_a_new_route() {
     transfer.args(["raft", "transfer", "-n", &group.namesrv.addr, "-b", "broker-a", &next]);
     let output = transfer.output().expect("skua runs");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    wait_events(&producers, "sent");
+    wait_events(&producers, "sent", 50);
 
-    // Java 4 does not repeat the send that each of its two threads had under way in each change.
-    for (producer, failed_max) in producers.iter_mut().zip([0, 4]) {
+    // Java 4 does not repeat the send that it had under way in each change.
+    for (producer, failed_max) in producers.iter_mut().zip([0, 2]) {
         producer.run("halt p");
         assert!(producer.event_count("lost") <= failed_max, "{:?}", producer.events("lost"));
         consumer.wait_got_all(&producer.sent(TOPIC));
@@ -184,16 +186,24 @@ mod failover_figures {
     /// Prints the longest gap between two of the events `word` after each loss.
     fn measure(group: &BalancedGroup, drivers: &[Driver; 3], word: &str) {
         let mut gaps = CLIENTS.map(|_| Vec::new());
+        let mut first_loss = None;
         for _ in 0..number("FAILOVER").unwrap_or(10) {
-            wait_events(drivers, word);
+            // Each thread sends a few times first. Otherwise one send would meet several losses.
+            wait_events(drivers, word, 250);
             let lost = group.lose_leader(drivers, word);
+            first_loss.get_or_insert(lost);
             for (driver, gaps) in drivers.iter().zip(&mut gaps) {
                 gaps.push(longest_gap(&driver.events(word), lost).as_millis());
             }
         }
         for ((driver, gaps), client) in drivers.iter().zip(gaps).zip(CLIENTS) {
-            let (count, failed) = (driver.event_count(word), driver.event_count("lost"));
-            println!("{client:?}: {count} {word}, {failed} failed, gaps in ms: {gaps:?}");
+            // The first sends of a Go client can fail while it looks up its route.
+            let (count, failed) = (driver.event_count(word), driver.events("lost"));
+            let early = failed.iter().filter(|it| Some(it.at) < first_loss).count();
+            println!(
+                "{client:?}: {count} {word}, {} failed, and {early} before the first loss; gaps in ms: {gaps:?}",
+                failed.len() - early
+            );
         }
     }
 
