@@ -47,6 +47,11 @@ pub enum UsersError {
     Placeholder,
     #[error("initAuthenticationUser needs username and password")]
     InitialUserIncomplete,
+    #[error(
+        "innerClientAuthenticationCredentials proves {0} by a certificate, but initAuthenticationUser \
+         gives this user a password: name another administrator in initAuthenticationUser"
+    )]
+    CertifiedAdministrator(String),
     #[error("innerClientAuthenticationCredentials: {0}")]
     InnerCredentials(#[from] CredentialsError),
 }
@@ -322,7 +327,10 @@ pub fn configured_users(config: &AuthConfig) -> Result<AclTable, UsersError> {
     if let Some(inner) = inner_credentials(config)? {
         // If both keys name one user, the steps that change this account must drop its old password.
         let account = inner.user();
-        if !account.has_placeholder() && acl_table.user(&account.name).is_some() {
+        if acl_table.user(&account.name).is_some() {
+            if inner.is_by_certificate() {
+                return Err(UsersError::CertifiedAdministrator(account.name));
+            }
             acl_table = AclTable::default();
         }
         acl_table = acl_table.with_user(account);
@@ -435,6 +443,16 @@ mod tests {
         stored_after(r#""secretKey":"old","secondarySecretKey":"new""#);
         stored_after(r#""secretKey":"new","secondarySecretKey":"old""#);
         assert_eq!(stored_after(r#""secretKey":"new""#), ("new".to_owned(), None));
+    }
+
+    #[test]
+    fn a_certificate_does_not_bring_the_first_password_of_the_brokers_account_back() {
+        let account = r#"{"accessKey":"admin","certificate":true,"secondarySecretKey":"new"}"#;
+        let config = AuthConfig {
+            inner_client_authentication_credentials: Some(account.to_owned()),
+            ..with_first(r#"{"username":"admin","password":"stolen"}"#)
+        };
+        assert!(matches!(configured_users(&config), Err(UsersError::CertifiedAdministrator(_))));
     }
 
     #[test]

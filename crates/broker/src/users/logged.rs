@@ -1,7 +1,7 @@
 //! Users and rules in the log. Each entry is encrypted, because it has a password.
 //!
 //! A leader writes all users again if the log has them with other keys than its own. If it cannot read
-//! them, it does so only if its own table has the version of the log. Otherwise it passes them on unread.
+//! them, it does so only if its own table has their names and their version. Otherwise it passes them on unread.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -49,6 +49,14 @@ impl UserChangeState {
         } else {
             own
         }
+    }
+
+    /// Whether `own` may replace the unreadable entries.
+    fn is_covered_by(&self, own: &AclTable) -> bool {
+        let DataVersion { counter: version, timestamp: origin, .. } = self.version;
+        // The version alone is no proof, because an import of users does not change it.
+        (version == 0 || own.origin == origin && own.version >= version)
+            && self.unreadable.keys().all(|name| own.user(name).is_some())
     }
 
     fn note_keys(&mut self, changes: &TableChanges<String>) {
@@ -128,13 +136,12 @@ impl UserTable {
         if keys.is_empty() {
             return false;
         }
-        if !state.unreadable.is_empty() && self.acl_table.load().version < state.version.counter {
+        if !state.unreadable.is_empty() && !state.is_covered_by(&self.acl_table.load()) {
             skua_coverage::error!("{}", UserChangeError::OtherKey);
             return false;
         }
         let has_new_keys =
             !state.unreadable.is_empty() || state.logged_keys.values().any(|it| *it != keys);
-        // A user that is only in the log was deleted while the keys differed.
         let unread = std::mem::take(&mut state.unreadable).into_keys();
         for name in std::mem::take(&mut state.configured).into_iter().chain(unread) {
             state.journal.note(&name);

@@ -76,6 +76,34 @@ fn another_key_with_the_same_number_is_not_reported_as_working() {
 }
 
 #[test]
+fn a_leader_with_another_key_replaces_no_users_that_it_has_never_had() {
+    for is_imported in [true, false] {
+        let master = broker("clusterKeyFile=1");
+        let users = &master.broker.tables.users;
+        if is_imported {
+            let ann = User::new("ann", "hers", UserType::Normal);
+            users.change(|it| Ok(it.clone().with_user(ann))).expect("in memory");
+            users.lead();
+        }
+        assert!(is_imported || create(&master, "ann") == 0);
+        let mut other = broker("clusterKeyFile=2\nbrokerRole=SLAVE\nbrokerId=1");
+        if !is_imported {
+            // This table is newer, but has another history.
+            let newer = |it: &AclTable| {
+                let mut it = it.clone();
+                (it.origin, it.version) = (1, i64::MAX);
+                Ok(it.with_user(User::new("ann", "another", UserType::Normal)))
+            };
+            other.broker.tables.users.change(newer).expect("in memory");
+        }
+        assert_eq!(follow(&mut other, &master), UsersInLog::Unreadable(vec![1]));
+        assert!(!other.broker.tables.users.lead(), "it writes no snapshot of its own users");
+        other.broker.set_cluster_keys(&cluster_keys("1"));
+        assert!(has(&other, "ann"));
+    }
+}
+
+#[test]
 fn a_log_of_the_last_release_keeps_its_form_until_it_gets_a_key() {
     let master = broker("");
     let cipher = crate::users::cipher::UserCipher::new(&master.broker.settings(), &<_>::default());
