@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use skua_config::Settings;
 use skua_protocol::body::{Epoch, RaftStatus, RouteData};
 use skua_protocol::memory::MemoryBudget;
+use skua_protocol::quota::QuotaOwner;
 use skua_protocol::request::{ExchangeBrokerHaInfo, HandOver, RaftControl, TakeOver};
 use skua_protocol::service::BoxFuture;
 use skua_protocol::tolerated::AccessReport;
@@ -75,6 +76,17 @@ pub trait BrokerRuntime: Send + Sync + 'static {
         request: Command,
         timeout_ms: u64,
     ) -> BoxFuture<Result<Command, RpcError>>;
+    /// Like [`call`](Self::call), for the request of a client. It does not wait for the requests of
+    /// other users.
+    fn forward(
+        &self,
+        master: &str,
+        _owner: &QuotaOwner,
+        request: Command,
+        timeout_ms: u64,
+    ) -> BoxFuture<Result<Command, RpcError>> {
+        self.call(master, request, timeout_ms)
+    }
     /// Runs `work` to its end in a task of its own.
     fn detach(&self, _work: BoxFuture<()>) {}
     /// Sends a request to all other brokers of this replica set, whether or not the future is polled. The

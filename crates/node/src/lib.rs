@@ -10,6 +10,7 @@ mod acting;
 mod controller;
 mod deletion_notices;
 mod elector;
+mod forwarder;
 mod java_slaves;
 mod last_run;
 mod name_server_entry;

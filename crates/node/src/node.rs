@@ -21,6 +21,7 @@ use crate::deletion_notices::DeletionNotices;
 use crate::elector;
 use crate::elector::controller::ControllerElector;
 use crate::elector::raft::{self, RaftAdmin, RaftElector, peers};
+use crate::forwarder::Forwarder;
 use crate::java_slaves::JavaSlaves;
 use crate::last_run::{LastRun, RunFacts, Verdict};
 use crate::name_servers::NameServers;
@@ -169,6 +170,7 @@ impl BrokerNode {
             None => replica_set.as_ref().and_then(|set| set.check(&store, &auth)),
         };
         let checked = RpcOptions { check: leader_check.clone(), ..RpcOptions::default() };
+        let to_replicas = runtime.client_with(checked.clone());
         let (role_requests, requests) = mpsc::channel(role_requests::QUEUED_REQUESTS_MAX);
         let epoch_log =
             store.is_controlled().then(|| EpochLog::open(runtime, control.clone(), &settings));
@@ -190,7 +192,8 @@ impl BrokerNode {
             replication: elector::replication(control.clone(), replicas.clone(), epoch_log.clone()),
             role_requests,
             group: net.clone(),
-            to_replicas: runtime.client_with(checked),
+            forwarder: Forwarder::new(runtime.clone(), checked, to_replicas.clone()),
+            to_replicas,
             replica_set: replica_set.clone(),
             epoch_log: epoch_log.clone(),
         });

@@ -12,6 +12,7 @@ use skua_config::Settings;
 use skua_ha::{ReplicaProgress, ReplicaStatus, Replicas};
 use skua_protocol::body::{Epoch, RaftStatus, RouteData};
 use skua_protocol::memory::MemoryBudget;
+use skua_protocol::quota::QuotaOwner;
 use skua_protocol::service::BoxFuture;
 use skua_protocol::tolerated::AccessReport;
 use skua_protocol::{Command, Millis, PhysicalOffset, ResponseCode};
@@ -19,6 +20,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 
 use crate::elector::ElectorReplication;
 use crate::elector::raft::{self, PeerNetwork};
+use crate::forwarder::Forwarder;
 use crate::registration::RegistrationRequests;
 use crate::repair_peers::RepairPeers;
 use crate::replica_set::ReplicaSet;
@@ -54,6 +56,7 @@ pub(crate) struct OutboundCalls {
     pub group: Option<Arc<PeerNetwork>>,
     /// Calls only brokers of this replica set or Raft group.
     pub to_replicas: RpcClient,
+    pub forwarder: Forwarder,
     /// `None` in a Raft group.
     pub replica_set: Option<Arc<ReplicaSet>>,
     /// Set in controller mode.
@@ -152,6 +155,22 @@ impl BrokerRuntime for OutboundCalls {
         timeout_ms: u64,
     ) -> BoxFuture<Result<Command, RpcError>> {
         call(&self.to_replicas, addr, request, timeout_ms)
+    }
+
+    fn forward(
+        &self,
+        master: &str,
+        owner: &QuotaOwner,
+        mut request: Command,
+        timeout_ms: u64,
+    ) -> BoxFuture<Result<Command, RpcError>> {
+        match self.forwarder.admit(master, owner, &mut request) {
+            Some(client) => call(&client, master, request, timeout_ms),
+            None => {
+                let cause = format!("too many bytes of {owner} wait for {master}");
+                Box::pin(std::future::ready(Err(RpcError::NotSent(cause))))
+            }
+        }
     }
 
     fn detach(&self, work: BoxFuture<()>) {

@@ -419,6 +419,10 @@ impl Thread {
 pub struct RpcClient(Arc<dyn RpcTransport>);
 
 impl RpcClient {
+    pub(crate) fn has_clones(&self) -> bool {
+        Arc::strong_count(&self.0) > 1
+    }
+
     pub async fn call(
         &self,
         addr: &str,

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use futures_util::future::{Either, select};
 use skua_acl::forwarded;
 use skua_protocol::command::FLAG_ONE_WAY;
-use skua_protocol::quota::QuotaPermit;
+use skua_protocol::quota::{QuotaOwner, QuotaPermit};
 use skua_protocol::service::{BoxFuture, Peer, ServiceOutcome};
 use skua_protocol::{Command, Millis, RequestCode};
 
@@ -58,38 +58,50 @@ pub(super) fn check_remark(broker: &Broker, peer: &dyn Peer, request: &mut Comma
     }
 }
 
-/// A request that may wait at the master. All clients share one connection to the master, and long polls
-/// must not fill it. So a poll counts for its user until the master has answered.
-struct ForwardedPoll {
+/// A call that goes on after its client is gone: a long poll, which nothing can end early, or a one-way
+/// request, whose client does not wait for the connection. Such calls must not fill the user's connection
+/// to the master. So they count for the user until the master has answered.
+struct LastingCall {
     broker: Arc<Broker>,
+    /// 0 unless it is a poll.
     wait_ms: i64,
+    owner: QuotaOwner,
+    bytes: u64,
+    /// A one-way request counts only after its client is gone, because a refusal would drop it.
     permit: Option<QuotaPermit>,
     /// The call that the master has not answered yet.
     call: Option<BoxFuture<Result<Command, RpcError>>>,
 }
 
-impl ForwardedPoll {
-    /// Returns `None` if the request does not wait.
+impl LastingCall {
+    /// Returns `None` if the call may end with its client.
     fn reserve(call: &RequestContext<'_>, request: &Command) -> Result<Option<Self>, RequestError> {
         let wait_ms = |name| request.fields.get(name).map_or(0, |ms| ms.parse().unwrap_or(0));
-        let wait_ms = wait_ms("pollTime").max(wait_ms("suspendTimeoutMillis"));
-        if wait_ms <= 0 {
+        let wait_ms = wait_ms("pollTime").max(wait_ms("suspendTimeoutMillis")).max(0);
+        if wait_ms == 0 && !request.is_one_way() {
             return Ok(None);
         }
         if wait_ms > FORWARDED_POLL_MS_MAX {
             return Err(RequestError::ForwardedPollTooLong(FORWARDED_POLL_MS_MAX));
         }
-        // Half of the bytes that one connection may hold.
-        let limit = call.broker.runtime.memory().long_requests() as u64 / 8;
         let fields: usize =
             request.fields.iter().map(|(name, value)| name.len() + value.len()).sum();
-        let bytes = ((fields + request.body.len()) as u64).max(limit / FORWARDED_POLLS_MAX);
-        let (polls, holder) = (&call.broker.forwarded_polls, call.peer.holder());
-        if !polls.has_room(limit, &holder, bytes) {
-            return Err(RequestError::TooManyForwardedPolls(holder));
+        let (broker, owner) = (call.broker.clone(), call.peer.holder());
+        let bytes = (fields + request.body.len()) as u64;
+        let mut lasting = Self { broker, wait_ms, owner, bytes, permit: None, call: None };
+        if wait_ms > 0 {
+            let refusal = || RequestError::TooManyForwardedPolls(lasting.owner.clone());
+            lasting.permit = Some(lasting.take_permit().ok_or_else(refusal)?);
         }
-        let permit = Some(polls.take(holder, bytes));
-        Ok(Some(Self { broker: call.broker.clone(), wait_ms, permit, call: None }))
+        Ok(Some(lasting))
+    }
+
+    fn take_permit(&self) -> Option<QuotaPermit> {
+        // Half of the bytes that one connection may hold.
+        let limit = self.broker.runtime.memory().long_requests() as u64 / 8;
+        let bytes = self.bytes.max(limit / FORWARDED_POLLS_MAX);
+        let polls = &self.broker.forwarded_polls;
+        polls.has_room(limit, &self.owner, bytes).then(|| polls.take(self.owner.clone(), bytes))
     }
 
     /// Waits for `call`. It replaces the call to a former master.
@@ -103,9 +115,10 @@ impl ForwardedPoll {
     }
 }
 
-impl Drop for ForwardedPoll {
+impl Drop for LastingCall {
     fn drop(&mut self) {
-        let (Some(call), permit) = (self.call.take(), self.permit.take()) else { return };
+        let Some(call) = self.call.take() else { return };
+        let Some(permit) = self.permit.take().or_else(|| self.take_permit()) else { return };
         self.broker.runtime.detach(Box::pin(async move {
             let _permit = permit;
             let _ = call.await;
@@ -122,8 +135,8 @@ pub(super) fn serve(call: &RequestContext<'_>, request: Command) -> ServiceOutco
         answer.fields.push(NOT_ACCEPTED_FIELD, "true");
         return ServiceOutcome::Reply(answer);
     }
-    let poll = match ForwardedPoll::reserve(call, &request) {
-        Ok(poll) => poll,
+    let lasting = match LastingCall::reserve(call, &request) {
+        Ok(lasting) => lasting,
         Err(refusal) => return ServiceOutcome::Reply(refusal.answer()),
     };
     // A request without a client's address would get this broker's signature.
@@ -136,13 +149,12 @@ pub(super) fn serve(call: &RequestContext<'_>, request: Command) -> ServiceOutco
     request.flag &= !FLAG_ONE_WAY;
     let (broker, code, now) = (call.broker.clone(), call.code, call.now);
     let is_lock = matches!(code, RequestCode::LockBatchMq | RequestCode::UnlockBatchMq);
-    let lock = (takes_over && is_lock).then(|| (call.peer.holder(), request.clone()));
+    let (owner, lock) = (call.peer.holder(), (takes_over && is_lock).then(|| request.clone()));
     ServiceOutcome::Later(Box::pin(async move {
-        let Some(mut answer) = call_master(&broker, request, poll, is_one_way, now).await else {
-            return RequestError::NoMaster.answer();
-        };
-        if let Some((holder, request)) = &lock {
-            lock::copy_from_master(&broker, holder, request, &answer);
+        let answer = call_master(&broker, &owner, request, lasting, is_one_way, now).await;
+        let Some(mut answer) = answer else { return RequestError::NoMaster.answer() };
+        if let Some(request) = &lock {
+            lock::copy_from_master(&broker, &owner, request, &answer);
         }
         if let Some(at) = answer.fields.remove(REWIND_POSITION_FIELD) {
             broker.metadata_log().follow_up_to(at.parse().unwrap_or(0));
@@ -162,13 +174,14 @@ pub(super) fn serve(call: &RequestContext<'_>, request: Command) -> ServiceOutco
 /// Returns `None` if there is no master.
 async fn call_master(
     broker: &Arc<Broker>,
+    owner: &QuotaOwner,
     request: Command,
-    mut poll: Option<ForwardedPoll>,
+    mut lasting: Option<LastingCall>,
     is_one_way: bool,
     now: Millis,
 ) -> Option<Command> {
-    let is_poll = poll.is_some();
-    let timeout_ms = RESPONSE_TIMEOUT_MS + poll.as_ref().map_or(0, |poll| poll.wait_ms);
+    let wait_ms = lasting.as_ref().map_or(0, |call| call.wait_ms);
+    let (is_poll, timeout_ms) = (wait_ms > 0, RESPONSE_TIMEOUT_MS + wait_ms);
     // Older clients take any error for "this group has no offset", and start at the end of the queue.
     // They ask again only after a time-out, so this request waits longer than they do.
     let asks_offset = request.code == RequestCode::QueryConsumerOffset as i32;
@@ -185,10 +198,11 @@ async fn call_master(
             (takes_over && !is_poll && !is_one_way).then(|| broker.role.count_request());
         let pause_ms = match broker.master_address() {
             Some(master) => {
-                let call = broker.runtime.call(&master, request.clone(), timeout_ms as u64);
+                let call =
+                    broker.runtime.forward(&master, owner, request.clone(), timeout_ms as u64);
                 let call = pin!(async {
-                    match &mut poll {
-                        Some(poll) => poll.answer(call).await,
+                    match &mut lasting {
+                        Some(lasting) => lasting.answer(call).await,
                         None => call.await,
                     }
                 });

@@ -382,3 +382,11 @@ fn the_work_for_a_request_stays_within_the_memory_limit() {
     let cluster = Cluster::start(&scene, Topology::Single).expect("a broker");
     cluster.send_expanding_requests().unwrap_or_else(|error| panic!("{error:#}"));
 }
+
+#[test]
+fn a_tenant_does_not_block_the_forwarded_sends_of_another() {
+    let scene = crate::common::scene();
+    let cluster = Cluster::start(&scene, Topology::RaftGroupWithSmallLeader).expect("a group");
+    cluster.send_beside_forwarded_pops().unwrap_or_else(|error| panic!("{error:#}"));
+    cluster.send_one_way_through_follower().unwrap_or_else(|error| panic!("{error:#}"));
+}

@@ -157,6 +157,8 @@ fn eventually<T>(mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
 pub(super) enum Topology {
     Single,
     RaftGroup,
+    /// The first member leads, and the others have much more memory.
+    RaftGroupWithSmallLeader,
     /// One broker and one controller.
     Controlled,
 }
@@ -172,7 +174,8 @@ pub(super) struct Cluster {
 
 impl Cluster {
     pub(super) fn start(scene: &Scene, topology: Topology) -> Result<Self> {
-        let size = if topology == Topology::RaftGroup { 3 } else { 1 };
+        let has_small_leader = topology == Topology::RaftGroupWithSmallLeader;
+        let size = if topology == Topology::RaftGroup || has_small_leader { 3 } else { 1 };
         let limit = format!("memoryLimitMiB={MEMORY_LIMIT_MIB}");
         let controller = (topology == Topology::Controlled)
             .then(|| Controllers::start(scene, Kind::Skua, 1, &[ACCOUNTS, &limit]));
@@ -181,7 +184,11 @@ impl Cluster {
         let peers =
             Vec::from_iter((0..size).map(|nth| format!("n{nth}-127.0.0.1:{}", free_port())));
         let start = |nth| {
-            let mut own = limit.clone();
+            let is_large = has_small_leader && nth > 0;
+            let mut own = if is_large { "memoryLimitMiB=1024".to_owned() } else { limit.clone() };
+            if has_small_leader {
+                own += "\npreferredLeaderId=n0";
+            }
             if size > 1 {
                 let peers = peers.join(";");
                 own += &format!(
@@ -384,6 +391,45 @@ impl Cluster {
         })
         .context("the other tenant cannot create, send and delete")?;
         self.check_memory()
+    }
+
+    /// `eve` sends long pops through a follower, until the leader stops reading their connection.
+    pub(super) fn send_beside_forwarded_pops(&self) -> Result<()> {
+        eventually(|| (self.master()? == 0).then_some(()).context("another member leads"))?;
+        let at_follower = |user| Client::connect(&self.brokers[1].addr, user);
+        eventually(|| at_follower("eve")?.create_topic("eve-topic", ""))?;
+        eventually(|| at_follower("bob")?.create_topic("bob-topic", ""))?;
+        let (mut eve, now) = (at_follower("eve")?, jiff::Timestamp::now().as_millisecond());
+        let fields = format!(
+            "consumerGroup=eve-group&topic=eve-topic&maxMsgNums=1&pollTime=60000&bornTime={now}"
+        );
+        for _ in 0..4 {
+            let fields = fields.split('&').filter_map(|field| field.split_once('=')).collect();
+            eve.write(
+                Command::raw_request(RequestCode::PopMessage, fields).with_body(vec![0; 1 << 20]),
+            )?;
+        }
+        // The follower answers this itself, after it has read the pops.
+        let answer = eve.ask(RequestCode::GetMaxOffset, "topic=eve-topic&queueId=0", "")?;
+        ensure!(answer.fields.get("offset").is_some(), "a pop does not wait: {answer:?}");
+        at_follower("bob")?.send("bob-topic", 0, "").map(drop)
+    }
+
+    /// `bob` hangs up before a follower has his connection to the leader.
+    pub(super) fn send_one_way_through_follower(&self) -> Result<()> {
+        let (queue, follower) = ("topic=bob-topic&queueId=0", &self.brokers[2].addr);
+        let end = |addr: &str| {
+            let answer = Client::connect(addr, "bob")?.ask(RequestCode::GetMaxOffset, queue, "")?;
+            anyhow::Ok(field(&answer, "offset"))
+        };
+        let before = end(&self.brokers[0].addr)?;
+        // The follower answers this itself.
+        eventually(|| (end(follower)? == before).then_some(()).context("the follower is behind"))?;
+        let fields =
+            "a=g&b=bob-topic&e=0&f=0&g=1&h=0".split('&').filter_map(|it| it.split_once('='));
+        let send = Command::raw_request(RequestCode::SendMessageV2, fields.collect());
+        Client::connect(follower, "bob")?.write(send.with_body("late").one_way())?;
+        eventually(|| (end(follower)? != before).then_some(()).context("the message is lost"))
     }
 
     /// One round of `bob` and the administrator, without any second attempt.
