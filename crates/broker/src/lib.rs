@@ -47,6 +47,7 @@ mod retention;
 mod role;
 mod runtime;
 mod settings;
+mod shrink;
 pub mod sql92;
 mod static_topics;
 mod stats;

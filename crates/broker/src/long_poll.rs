@@ -18,6 +18,7 @@ use skua_protocol::{Millis, QueueId, TopicQueue};
 use tokio::sync::oneshot::Sender;
 
 use crate::filter::MessageFilter;
+use crate::shrink::Shrink;
 
 const SHARD_COUNT: usize = 32;
 /// The shortest time between two rounds that end waiting pulls. With 50,000 pulls, one ends in each
@@ -110,11 +111,13 @@ impl LongPollShard {
             self.connections.remove(gone.by.connection, gone.ticket);
             out.push(gone.wanted);
         }
-        if parked.is_empty() {
-            queues.remove(&queue);
-            if queues.is_empty() {
-                self.topics.remove(topic);
-            }
+        if !parked.is_empty() {
+            return parked.shrink_if_sparse();
+        }
+        queues.remove(&queue);
+        queues.shrink_if_sparse();
+        if queues.is_empty() {
+            self.topics.remove(topic);
         }
     }
 }

@@ -14,6 +14,7 @@ use skua_protocol::Millis;
 use skua_protocol::body::{DataVersion, MessageQueue};
 use skua_protocol::sync::lock;
 
+use crate::shrink::Shrink;
 use crate::table_change::{DirtyKeys, LOCKS_PER_RECORD_MAX, MetadataRecord, ReplicatedTable};
 use crate::tables::quota::{Table, TableEntry, TableQuotaError, TableWriter};
 
@@ -94,6 +95,7 @@ impl LockTable {
     fn remove(&mut self, group: &str, queue: &MessageQueue) {
         let Some(locks) = self.groups.get_mut(group) else { return };
         locks.remove(queue);
+        locks.shrink_if_sparse();
         if locks.is_empty() {
             self.groups.remove(group);
         }
@@ -109,6 +111,7 @@ impl LockTable {
                 }
                 stays
             });
+            locks.shrink_if_sparse();
             !locks.is_empty()
         });
     }

@@ -171,6 +171,7 @@ impl LiteTopics<'_> {
                 let key = GroupQueue { topic: &*queue, group: &*group, queue: LITE_QUEUE_ID };
                 self.tables.offsets.reset(key, offset);
                 self.clear_pop(key);
+                self.lite_is_free(&queue, &group, now);
                 self.scheduler.wake_to_save_offsets(now);
             }
             LiteEffect::NotifyExcluded { peer, client, group, queue } => {

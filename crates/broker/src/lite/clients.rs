@@ -140,7 +140,7 @@ pub(crate) struct LiteClients {
     subscriptions: BTreeMap<LiteClientKey, Subscription>,
     /// By light queue, or by `parent@group` for wildcard groups.
     members: HashMap<Name, BTreeSet<LiteClientKey>>,
-    /// The wildcard groups of each parent.
+    /// The wildcard groups of each parent that have clients.
     wildcards: HashMap<Name, BTreeSet<Name>>,
     /// The number of pairs of client and lite topic.
     pairs: usize,
@@ -148,11 +148,13 @@ pub(crate) struct LiteClients {
     slots: FairQuota,
     clients: FairQuota,
     events: BTreeMap<LiteClientKey, LiteEventQueue>,
+    /// The events of each user. They have the limit of the pairs, because a wildcard is only one pair.
+    queued_events: FairQuota,
     unresponsive: HashMap<LiteClientKey, Millis>,
     /// Planned checks of all lite topics of a client or of a wildcard group.
     rounds: BTreeSet<(Millis, DispatchTarget)>,
-    /// The same rounds without their times.
-    scheduled: BTreeSet<DispatchTarget>,
+    /// The time of each of these rounds.
+    scheduled: BTreeMap<DispatchTarget, Millis>,
     turn: usize,
     scan_at: Option<Millis>,
     check_at: Option<Millis>,
@@ -185,18 +187,12 @@ impl LiteClients {
         let own = self.members.get(queue).into_iter().flatten().cloned();
         let wildcards = super::parent_of(queue).and_then(|parent| self.wildcards.get(parent));
         let wildcards = wildcards.into_iter().flatten();
-        let has_clients =
-            |group: &&Name| super::parent_of(queue).is_some_and(|p| self.has_clients(p, group));
-        own.chain(wildcards.filter(has_clients).map(|group| ("*".into(), group.clone()))).collect()
+        own.chain(wildcards.map(|group| ("*".into(), group.clone()))).collect()
     }
 
     /// Whether a client subscribes to the light queue by its name.
     pub(crate) fn is_subscribed(&self, queue: &str) -> bool {
         self.members.contains_key(queue)
-    }
-
-    fn has_clients(&self, parent: &str, group: &str) -> bool {
-        self.members.contains_key(&*wildcard_mark(parent, group))
     }
 
     /// Sets the connection of a client.
@@ -334,14 +330,27 @@ impl LiteClients {
         for queue in &subscription.queues {
             self.leave(&member, queue);
         }
+        self.unschedule(&DispatchTarget::Client(member.clone()));
         if let Some(events) = self.events.remove(&member) {
             self.reassign(&member, events, at);
         }
     }
 
+    /// Each entry leaves `members` here, so that its wildcard leaves with it.
+    fn take_members(&mut self, queue: &str) -> BTreeSet<LiteClientKey> {
+        if let Some((parent, group)) = queue.rsplit_once(WILDCARD_SEPARATOR)
+            && let Some(groups) = self.wildcards.get_mut(parent)
+            && groups.remove(group)
+            && groups.is_empty()
+        {
+            self.wildcards.remove(parent);
+        }
+        self.members.remove(queue).unwrap_or_default()
+    }
+
     /// Removes a deleted light queue.
     pub(crate) fn forget(&mut self, queue: &str) {
-        for member in self.members.remove(queue).unwrap_or_default() {
+        for member in self.take_members(queue) {
             self.pairs -= 1;
             if let Some(subscription) = self.subscriptions.get_mut(&member) {
                 subscription.change(|queues| queues.remove(queue));
@@ -375,7 +384,7 @@ impl LiteClients {
         let Some(members) = self.members.get_mut(queue) else { return false };
         let left = members.remove(member);
         if members.is_empty() {
-            self.members.remove(queue);
+            self.take_members(queue);
         }
         self.pairs -= usize::from(left);
         left
@@ -396,9 +405,6 @@ impl LiteClients {
         for member in others {
             if let Some(subscription) = self.subscriptions.get_mut(&member) {
                 subscription.change(|queues| queues.remove(queue));
-                if subscription.queues.is_empty() {
-                    self.subscriptions.remove(&member);
-                }
             }
             if let Some(peer) = self.peers.get(&member) {
                 let (client, group) = member.clone();
@@ -413,8 +419,8 @@ impl LiteClients {
             if self.leave(&member, queue) && resets {
                 reset(queue, by, StartPosition::Min, at);
             }
-            if !self.subscriptions.contains_key(&member) {
-                self.peers.remove(&member);
+            if self.subscriptions.get(&member).is_none_or(|it| it.queues.is_empty()) {
+                self.remove_client(&member.0, &member.1, at);
             }
         }
     }

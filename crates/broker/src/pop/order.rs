@@ -154,14 +154,21 @@ impl OrderInfoTable {
                     self.plan(GroupQueue { topic, group, queue });
                 }
             }
-            None => {
-                if let Some(queues) = self.infos.get_mut(key) {
-                    queues.remove(&queue);
-                    if queues.is_empty() {
-                        self.infos.remove(key);
-                    }
-                }
-            }
+            None => self.remove(key, queue),
+        }
+    }
+
+    /// Each entry leaves the table here, because its release may be days away and counts for nobody.
+    fn remove(&mut self, key: &str, queue: i32) {
+        let Some(queues) = self.infos.get_mut(key) else { return };
+        queues.remove(&queue);
+        if queues.is_empty() {
+            self.infos.remove(key);
+        }
+        let Some((topic, group)) = split_topic_and_group(key) else { return };
+        let key = GroupQueue { topic: topic.to_owned(), group: group.to_owned(), queue };
+        if let Some(at) = self.planned.remove(&key) {
+            self.releases.remove(&(at, key));
         }
     }
 
@@ -171,23 +178,17 @@ impl OrderInfoTable {
         range: impl RangeBounds<String>,
         mut stays: impl FnMut(&str, i32, &OrderInfo) -> bool,
     ) {
-        let Self { infos, journal, changes, is_logged, .. } = self;
-        let mut emptied = Vec::new();
-        for (key, queues) in infos.range_mut(range) {
-            queues.retain(|&queue, info| {
-                let stays = stays(key, queue, info);
-                if !stays {
-                    *changes += 1;
-                    if *is_logged {
-                        journal.note(&name(key, queue));
-                    }
-                }
-                stays
-            });
-            emptied.extend(queues.is_empty().then(|| key.clone()));
+        let mut gone = Vec::new();
+        for (key, queues) in self.infos.range(range) {
+            let removed = queues.iter().filter(|(queue, info)| !stays(key, **queue, info));
+            gone.extend(removed.map(|(queue, _)| (key.clone(), *queue)));
         }
-        for key in emptied {
-            infos.remove(&key);
+        for (key, queue) in gone {
+            self.remove(&key, queue);
+            self.changes += 1;
+            if self.is_logged {
+                self.journal.note(&name(&key, queue));
+            }
         }
     }
 

@@ -18,6 +18,7 @@ use skua_protocol::sync::lock;
 use super::receipt::{retry_topic_v1, retry_topic_v2};
 use crate::group_queue::GroupQueue;
 use crate::long_poll::{PollOwner, PollsByConnection, SuspendedRequest, WakeReason};
+use crate::shrink::Shrink;
 
 /// The queue id of polls that wait for all queues.
 pub(crate) const ANY_QUEUE_ID: i32 = -1;
@@ -96,10 +97,12 @@ impl PopPollTable {
         let gone = parked.remove(at)?;
         self.tickets.remove(&gone.ticket);
         self.connections.remove(gone.by.connection, gone.ticket);
+        parked.shrink_if_sparse();
         if parked.is_empty() {
             queues.remove(&queue);
             if queues.is_empty() {
                 groups.remove(group);
+                groups.shrink_if_sparse();
                 self.retries.remove(&retry_topic_v1(topic, group));
                 self.retries.remove(&retry_topic_v2(topic, group));
                 if groups.is_empty() {

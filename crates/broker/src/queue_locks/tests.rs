@@ -104,3 +104,12 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn one_lock_does_not_keep_the_memory_of_many() {
+    let mut table = LockTable::default();
+    let name = |queue: i32| format!("g\nT\nbroker-a\n{queue}");
+    (0..1000).for_each(|queue| table.set(&name(queue), Some("client")));
+    (1..1000).for_each(|queue| table.set(&name(queue), None));
+    assert!(table.groups["g"].capacity() < 20);
+}

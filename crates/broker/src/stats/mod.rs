@@ -16,6 +16,7 @@ use skua_protocol::memory::MemoryBudget;
 use skua_protocol::sync::lock;
 
 use crate::clock::is_due;
+use crate::shrink::Shrink;
 use item::TICK_MS;
 use topic::StatsBudget;
 
@@ -131,11 +132,34 @@ pub(crate) struct BrokerCounters {
     tick: AtomicU32,
     /// When the next tick begins.
     tick_ends: AtomicI64,
-    /// The topics that have counters for each group.
-    topics_by_group: Mutex<HashMap<Box<str>, Vec<Weak<TopicStats>>>>,
+    topics_by_group: Mutex<TopicsByGroup>,
     budget: Arc<StatsBudget>,
     /// Gets the counts of all groups that did not fit into the budget. Nobody reads it.
     uncounted: Arc<GroupStats>,
+}
+
+/// The topics that have counters for each group.
+#[derive(Default)]
+struct TopicsByGroup {
+    topics: HashMap<Box<str>, Vec<Weak<TopicStats>>>,
+    inserts_until_sweep: usize,
+}
+
+impl TopicsByGroup {
+    /// Drops deleted topics whenever the index has doubled, because the budget no longer counts them.
+    fn insert(&mut self, group: &str, topic: &Arc<TopicStats>) {
+        if self.inserts_until_sweep == 0 {
+            self.topics.retain(|_, topics| {
+                topics.retain(|topic| topic.strong_count() > 0);
+                topics.shrink_if_sparse();
+                !topics.is_empty()
+            });
+            self.topics.shrink_if_sparse();
+            self.inserts_until_sweep = 1 + self.topics.values().map(Vec::len).sum::<usize>();
+        }
+        self.inserts_until_sweep -= 1;
+        self.topics.entry(group.into()).or_default().push(Arc::downgrade(topic));
+    }
 }
 
 impl BrokerCounters {
@@ -185,19 +209,14 @@ impl BrokerCounters {
                 }
                 return self.uncounted.clone();
             };
-            let topics = topics_by_group.entry(group.into()).or_default();
-            if topics.len() == topics.capacity() {
-                topics.retain(|topic| topic.strong_count() > 0);
-                topics.reserve(topics.len());
-            }
-            topics.push(Arc::downgrade(topic));
+            topics_by_group.insert(group, topic);
             added
         })
     }
 
     /// Removes the counters of a deleted group.
     pub(crate) fn forget_group(&self, group: &str) {
-        let topics = lock(&self.topics_by_group).remove(group).unwrap_or_default();
+        let topics = lock(&self.topics_by_group).topics.remove(group).unwrap_or_default();
         topics.iter().filter_map(Weak::upgrade).for_each(|topic| topic.forget_group(group));
     }
 
@@ -278,6 +297,15 @@ mod tests {
         rate.add(600, Millis(0));
         assert!(rate.rates(Millis(59_999))[1] > 0.0);
         assert_eq!(rate.rates(Millis(180_000))[1], 0.0);
+    }
+
+    #[test]
+    fn deleted_topics_leave_no_groups_in_the_index() {
+        let counters = BrokerCounters::new(MemoryBudget(0), Millis(0));
+        for nth in 0..1000 {
+            counters.of_group(&Arc::default(), &format!("group-{nth}"));
+        }
+        assert!(lock(&counters.topics_by_group).topics.len() < 10);
     }
 
     #[test]

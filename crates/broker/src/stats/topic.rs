@@ -12,6 +12,7 @@ use smol_str::SmolStr;
 
 use super::histogram::Histogram;
 use super::item::{StatsItem, TickCount};
+use crate::shrink::Shrink;
 
 /// About the memory of a group's counters in a topic, and of those in one queue, with their samples.
 const GROUP_BYTES: usize = 2048;
@@ -133,7 +134,9 @@ impl TopicStats {
     }
 
     pub(super) fn forget_group(&self, group: &str) {
-        write_lock(&self.groups).remove(group);
+        let mut groups = write_lock(&self.groups);
+        groups.remove(group);
+        groups.shrink_if_sparse();
     }
 }
 

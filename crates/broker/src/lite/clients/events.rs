@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, HashSet, VecDeque};
 
 use skua_protocol::Millis;
+use skua_protocol::quota::{FairQuota, QuotaPermit};
 
 use super::{
     ChangeContext, GroupAttributes, LiteClientKey, LiteClients, LiteEffect, Name, member,
@@ -11,6 +12,7 @@ use super::{
 };
 use crate::clock::is_due;
 use crate::lite::parent_of;
+use crate::shrink::Shrink;
 
 /// A client that has events but does not ask for them counts as gone after this time.
 const IDLE_TIMEOUT_WITH_EVENTS_MS: i64 = 10_000;
@@ -28,12 +30,15 @@ pub(super) struct LiteEventQueue {
     queue: VecDeque<Name>,
     there: HashSet<Name>,
     max: usize,
+    /// Counts `queue` for the user who has made the subscription.
+    permit: QuotaPermit,
     pub(super) accessed: Millis,
 }
 
 impl LiteEventQueue {
-    fn new(facts: &GroupAttributes, now: Millis) -> Self {
+    fn new(facts: &GroupAttributes, permit: QuotaPermit, now: Millis) -> Self {
         Self {
+            permit,
             queue: VecDeque::new(),
             there: HashSet::new(),
             max: facts.events_max.max(1),
@@ -47,12 +52,21 @@ impl LiteEventQueue {
         self.queue.len() > self.max
     }
 
-    fn offer(&mut self, queue: &Name) -> bool {
+    /// A client without events always gets one, so that it can go on while its user has its share.
+    fn offer(&mut self, queue: &Name, all: &FairQuota, at: &ChangeContext<'_>) -> bool {
+        let has_room = self.queue.is_empty()
+            || self.there.contains(queue)
+            || all.may_grow(at.rules.subscriptions_max as u64, self.permit.holder(), 1);
+        has_room && self.push(queue)
+    }
+
+    fn push(&mut self, queue: &Name) -> bool {
         if self.queue.len() >= self.max {
             return false;
         }
         if self.there.insert(queue.clone()) {
             self.queue.push_back(queue.clone());
+            self.permit.set(self.queue.len() as u64);
         }
         true
     }
@@ -60,6 +74,9 @@ impl LiteEventQueue {
     fn take(&mut self) -> Option<Name> {
         let queue = self.queue.pop_front()?;
         self.there.remove(&queue);
+        self.queue.shrink_if_sparse();
+        self.there.shrink_if_sparse();
+        self.permit.set(self.queue.len() as u64);
         Some(queue)
     }
 
@@ -136,8 +153,16 @@ impl LiteClients {
             .partition(|client| except == Some(&***client) || unresponsive(client));
         for client in first.into_iter().chain(last) {
             let member = (client.clone(), group.clone());
-            let events = self.events.entry(member.clone());
-            if events.or_insert_with(|| LiteEventQueue::new(&facts, at.now)).offer(queue) {
+            let Some(subscription) = self.subscriptions.get(&member) else { continue };
+            let all = &self.queued_events;
+            let events = self.events.entry(member.clone()).or_insert_with(|| {
+                LiteEventQueue::new(
+                    &facts,
+                    all.take(subscription.slots.holder().clone(), 0),
+                    at.now,
+                )
+            });
+            if events.offer(queue, all, at) {
                 self.scan_at.get_or_insert_with(|| at.now.plus(at.rules.scan_every_ms));
                 at.effects.push(LiteEffect::Wake { client: client.clone(), group: group.clone() });
                 return true;
@@ -154,8 +179,14 @@ impl LiteClients {
     }
 
     pub(super) fn schedule(&mut self, round: DispatchTarget, after_ms: i64, now: Millis) {
-        if self.scheduled.insert(round.clone()) {
-            self.rounds.insert((now.plus(after_ms.max(RECHECK_INTERVAL_MS_MIN)), round));
+        let due = now.plus(after_ms.max(RECHECK_INTERVAL_MS_MIN));
+        let due = *self.scheduled.entry(round.clone()).or_insert(due);
+        self.rounds.insert((due, round));
+    }
+
+    pub(super) fn unschedule(&mut self, round: &DispatchTarget) {
+        if let Some((round, due)) = self.scheduled.remove_entry(round) {
+            self.rounds.remove(&(due, round));
         }
     }
 
@@ -173,7 +204,7 @@ impl LiteClients {
     /// Gives an event back that could not be served now.
     pub(crate) fn put_back(&mut self, client: &str, group: &str, queue: &Name) {
         if let Some(events) = self.events.get_mut(&member(client, group)) {
-            events.offer(queue);
+            events.push(queue);
         }
     }
 
@@ -191,8 +222,10 @@ impl LiteClients {
         }
         let (client, group) = member.clone();
         let facts = at.broker.group(&group);
-        let events = self.events.entry(member.clone());
-        let events = events.or_insert_with(|| LiteEventQueue::new(&facts, at.now));
+        let queued = &self.queued_events;
+        let events = self.events.entry(member.clone()).or_insert_with(|| {
+            LiteEventQueue::new(&facts, queued.take(subscription.slots.holder().clone(), 0), at.now)
+        });
         let full =
             events.is_idle(at.now) || events.queue.len() * LOW_WATERMARK_DIVISOR >= events.max;
         let waits =
@@ -203,7 +236,7 @@ impl LiteClients {
                 .iter()
                 .filter(|queue| at.broker.max_offset(queue) > 0)
                 .filter(waits)
-                .all(|queue| events.offer(queue));
+                .all(|queue| events.offer(queue, queued, at));
         self.scan_at.get_or_insert_with(|| at.now.plus(at.rules.scan_every_ms));
         if all {
             self.schedule(DispatchTarget::Client(member), at.rules.again_after_ms, at.now);

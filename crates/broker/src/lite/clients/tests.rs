@@ -162,6 +162,14 @@ impl World {
             assert!(exclusive <= 1, "{exclusive} clients have {queue}");
         }
         assert!(!self.clients.events.values().any(LiteEventQueue::are_too_many));
+        // No state outlives the subscription that counts for it.
+        let LiteClients { subscriptions, members, wildcards, events, rounds, .. } = &self.clients;
+        assert_eq!(!wildcards.is_empty(), members.contains_key(&wildcard_mark(PARENT, "wild")));
+        let with_rounds = rounds.iter().filter_map(|(_, round)| match round {
+            DispatchTarget::Client(client) => Some(client),
+            DispatchTarget::Wildcard { .. } => None,
+        });
+        assert!(events.keys().chain(with_rounds).all(|client| subscriptions.contains_key(client)));
     }
 
     /// If all clients ask for their events, no message stays.
@@ -207,6 +215,23 @@ fn run(seed: u64) {
 #[test]
 fn subscribers_get_all_messages_of_their_lite_topics() {
     skua_seeds::each(SEED_COUNT, run);
+}
+
+#[test]
+fn the_events_of_wildcard_clients_count_for_their_user() {
+    let store = Store { max: [1; LITES], ..Store::default() };
+    let (rules, mut clients) =
+        (LiteOptions { subscriptions_max: 3, ..rules() }, LiteClients::default());
+    let mut at =
+        ChangeContext { broker: &store, rules: &rules, effects: Vec::new(), now: Millis(0) };
+    for client in ["a", "b"] {
+        let of = Subscriber { client, group: "wild", parent: PARENT, holder: &HOLDER };
+        clients.replace(of, Vec::new(), &mut at).expect("two pairs");
+    }
+    clients.round_of_group("wild", &mut at);
+    let events =
+        |client| std::iter::from_fn(|| clients.next_event(client, "wild", Millis(0))).count();
+    assert_eq!(["a", "b"].map(events).iter().sum::<usize>(), 3);
 }
 
 #[test]

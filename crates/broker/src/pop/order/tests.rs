@@ -44,6 +44,22 @@ fn javas_file_is_read_and_written() {
 }
 
 #[test]
+fn a_removed_entry_leaves_no_release_behind() {
+    let key = GroupQueue { topic: "T", group: "g", queue: 3 };
+    let removals: [&dyn Fn(&ConsumerOrderInfos); 3] =
+        [&|orders| orders.clear(key), &|orders| orders.remove_topic("T"), &|orders| {
+            orders.remove_stale(|_, _| false, NOW)
+        }];
+    for remove in removals {
+        let orders = ConsumerOrderInfos::in_memory();
+        orders.popped(key, &pop(&[6], None));
+        remove(&orders);
+        assert_eq!(orders.run_due(NOW), (Vec::new(), None));
+        assert!(lock(&orders.table).planned.is_empty());
+    }
+}
+
+#[test]
 fn acknowledgements_count_for_their_own_pop() {
     let orders = ConsumerOrderInfos::open(ConfigFile::new(memory_files(), ORDER_INFO_FILE))
         .expect("nothing");
