@@ -28,6 +28,7 @@ use smol_str::SmolStr;
 
 use crate::files::{ConfigFile, LoadError};
 use crate::group_queue::GroupQueue;
+use crate::shrink::Shrink;
 use change_tracker::OffsetChangeTracker;
 use memory_limit::OffsetTableQuota;
 use uncommitted_pops::UncommittedPop;
@@ -285,8 +286,7 @@ impl ConsumerOffsets {
         let Some(file) = file.load(json::from_trusted::<File>)? else { return Ok(false) };
         for (key, offset) in file.lmq_offset_table {
             if let Some((topic, group)) = split_topic_and_group(&key) {
-                let key = GroupQueue { topic, group, queue: 0 };
-                self.with_marks(key, |marks| marks.committed = Some(offset));
+                self.with_added(group, topic, |it| it.marks_mut(0).committed = Some(offset));
             }
         }
         for (key, offsets) in file.offset_table {
@@ -294,7 +294,7 @@ impl ConsumerOffsets {
                 skua_coverage::warn!(key, "consumer offsets without topic and group are dropped");
                 continue;
             };
-            self.with_mut(group, topic, |progress| {
+            self.with_added(group, topic, |progress| {
                 for (queue, offset) in offsets {
                     progress.marks_mut(queue).committed = Some(offset);
                 }
@@ -387,7 +387,8 @@ impl ConsumerOffsets {
         lock(self.shard(topic)).get(topic)?.get(group).map(f)
     }
 
-    fn with_mut<T>(&self, group: &str, topic: &str, f: impl FnOnce(&mut GroupOffsets) -> T) -> T {
+    /// Only this function may add entries. They count for a client only if it has the pair's charge.
+    fn with_added<T>(&self, group: &str, topic: &str, f: impl FnOnce(&mut GroupOffsets) -> T) -> T {
         let mut shard = lock(self.shard(topic));
         if !shard.contains_key(topic) {
             shard.insert(topic.into(), HashMap::new());
@@ -409,12 +410,27 @@ impl ConsumerOffsets {
         self.with(key.group, key.topic, |progress| progress.marks(key.queue)).unwrap_or_default()
     }
 
+    /// Returns `None` if there is no entry.
     fn with_marks<T>(
         &self,
         key: GroupQueue<&str>,
         f: impl FnOnce(&mut QueueOffsetEntry) -> T,
-    ) -> T {
-        self.with_mut(key.group, key.topic, |progress| f(progress.marks_mut(key.queue)))
+    ) -> Option<T> {
+        self.with_known(key.group, key.topic, |progress| {
+            let at = progress.find(key.queue).ok()?;
+            Some(f(&mut progress.queues[at]))
+        })?
+    }
+
+    /// Adds an entry that counts for no client. Requests use [`make_room`](Self::make_room) instead.
+    pub(crate) fn add_own(&self, key: GroupQueue<&str>) {
+        self.with_added(key.group, key.topic, |progress| _ = progress.marks_mut(key.queue));
+    }
+
+    /// Commits an offset for the broker itself, see [`add_own`](Self::add_own).
+    pub(crate) fn commit_own(&self, key: GroupQueue<&str>, offset: i64, now: Millis) {
+        self.add_own(key);
+        self.commit(key, offset, now);
     }
 
     /// Calls `visit` with the topic, the group and their offsets, while their shard is locked.
@@ -426,7 +442,8 @@ impl ConsumerOffsets {
         }
     }
 
-    /// Commits an offset. It may be smaller than the one before.
+    /// Commits an offset. It may be smaller than the one before. Does nothing without an entry, so a
+    /// commit cannot bring back an entry that was deleted since [`make_room`](Self::make_room).
     pub(crate) fn commit(&self, key: GroupQueue<&str>, offset: i64, now: Millis) {
         self.commit_if(key, offset, |_| true, now);
     }
@@ -442,11 +459,10 @@ impl ConsumerOffsets {
         let GroupQueue { topic, group, queue } = key;
         let local = self.keeps_local.load(Ordering::Relaxed);
         let journals = self.journal.is_kept();
-        let committed = self.with_mut(group, topic, |progress| {
-            if !is_wanted(&progress.marks(queue)) {
+        let committed = self.with_marks(key, |marks| {
+            if !is_wanted(marks) {
                 return None;
             }
-            let marks = progress.marks_mut(queue);
             let before = marks.commit(offset, journals);
             marks.last_commit = Some(WallSecond::of(now));
             let has_it = marks.logged && before == Some(offset);
@@ -455,7 +471,7 @@ impl ConsumerOffsets {
             marks.logged &= journals || local && has_it;
             Some((before, journals && !has_it && marks.is_for_log()))
         });
-        let Some((before, is_new)) = committed else { return false };
+        let Some((before, is_new)) = committed.flatten() else { return false };
         if is_new {
             self.journal.push_commit(key);
         }
@@ -482,6 +498,9 @@ impl ConsumerOffsets {
             self.journal.is_kept()
                 && marks.committed.is_none_or(|old| marks.inherited && old < next)
         };
+        if self.journal.is_kept() {
+            self.add_own(key);
+        }
         let is_moved = self.commit_if(key, next, is_older, now);
         if is_moved {
             self.with_marks(key, |marks| {
@@ -546,11 +565,14 @@ impl ConsumerOffsets {
         });
     }
 
-    fn with_known(&self, group: &str, topic: &str, change: impl FnOnce(&mut GroupOffsets)) {
-        let mut shard = lock(self.shard(topic));
-        if let Some(progress) = shard.get_mut(topic).and_then(|groups| groups.get_mut(group)) {
-            change(progress);
-        }
+    /// `change` must add no queue.
+    fn with_known<T>(
+        &self,
+        group: &str,
+        topic: &str,
+        change: impl FnOnce(&mut GroupOffsets) -> T,
+    ) -> Option<T> {
+        lock(self.shard(topic)).get_mut(topic)?.get_mut(group).map(change)
     }
 
     pub(crate) fn activity(&self, key: GroupQueue<&str>) -> QueueActivity {
@@ -571,7 +593,7 @@ impl ConsumerOffsets {
         self.set(key, offset, true);
     }
 
-    /// Sets an offset for an operator.
+    /// Sets an offset for an operator, if there is an entry.
     fn set(&self, key: GroupQueue<&str>, offset: i64, is_reset: bool) {
         let journals = self.journal.is_kept();
         self.log_if(key, |marks| {
@@ -588,10 +610,7 @@ impl ConsumerOffsets {
 
     /// Removes and returns the reset offset.
     pub(crate) fn take_reset(&self, key: GroupQueue<&str>) -> Option<i64> {
-        if !self.is_reset(key) {
-            return None;
-        }
-        self.with_marks(key, |marks| marks.reset.take())
+        self.with_marks(key, |marks| marks.reset.take())?
     }
 
     /// The group's committed offsets in the topic, by queue.
@@ -646,6 +665,7 @@ impl ConsumerOffsets {
             if let Some(progress) = groups.remove(group) {
                 self.forget_pair(&topic, group, &progress);
             }
+            groups.shrink_if_sparse();
             if groups.is_empty() {
                 shard.remove(&*topic);
             }

@@ -441,6 +441,7 @@ impl ResourceDeleter<'_> {
             self.check_may_delete()?;
             self.tables.change_groups(now, |groups| groups.remove(group, now));
             if *with_offsets {
+                self.pop.wait_for_running_pops();
                 self.tables.offsets.remove_group(group);
             }
             self.counters.forget_group(group);

@@ -416,7 +416,7 @@ mod tests {
             test.send("T", queue, "", "x");
         }
         let commit = |queue_id, commit_offset| {
-            test.broker.tables.offsets.commit(
+            test.broker.tables.offsets.commit_own(
                 GroupQueue { topic: "T", group: "g", queue: queue_id },
                 commit_offset,
                 test.now,
@@ -425,12 +425,12 @@ mod tests {
         commit(0, 1);
         commit(2, 1);
         commit(3, 0);
-        test.broker.tables.offsets.commit(
+        test.broker.tables.offsets.commit_own(
             GroupQueue { topic: "Gone", group: "g", queue: 0 },
             1,
             test.now,
         );
-        test.broker.tables.offsets.commit(
+        test.broker.tables.offsets.commit_own(
             GroupQueue { topic: "T", group: "CID_RMQ_SYS_TRANS", queue: 0 },
             1,
             test.now,
@@ -478,7 +478,7 @@ mod tests {
         for nth in 0..4 * LAG_SERIES_MAX as u64 + 50 {
             let (group, offset) = (SmolStr::from(format!("g{nth}")), nth % 8);
             let key = GroupQueue { topic: "T", group: &*group, queue: 0 };
-            test.broker.tables.offsets.commit(key, offset as i64, test.now);
+            test.broker.tables.offsets.commit_own(key, offset as i64, test.now);
             all.push((offset, group));
         }
         let (key, mut rest) =

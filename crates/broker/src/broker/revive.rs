@@ -705,7 +705,7 @@ impl PopReviver<'_> {
         // The offset protects the retries from expiry, so it goes into the log with the topic.
         let key = GroupQueue { topic: &*name, group, queue: 0 };
         if self.tables.offsets.committed(key).is_none() {
-            self.tables.offsets.commit(key, 0, now);
+            self.tables.offsets.commit_own(key, 0, now);
         }
         self.metadata_log
             .ensure_own_topic(&name, now)
@@ -748,7 +748,7 @@ impl PopReviver<'_> {
             let topic = &self.pop.revive_topic;
             let key = GroupQueue { topic: &**topic, group: &*group, queue };
             if settled >= 0 && self.tables.offsets.committed(key) != Some(settled) {
-                self.tables.offsets.commit(key, settled, now);
+                self.tables.offsets.commit_own(key, settled, now);
                 self.scheduler.wake_to_save_offsets(now);
             }
         }

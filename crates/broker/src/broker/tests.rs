@@ -33,7 +33,7 @@ fn as_probed() -> TestBroker {
     let subscription = SubscriptionData::by_tags("WireTJ", "*", Millis(1_795_466_194_822));
     test.beat(&test.peer, "CGJ", vec![subscription]);
     for (queue, offset) in [(0, 0), (1, 2), (2, 3), (3, 1)] {
-        test.broker.tables.offsets.commit(
+        test.broker.tables.offsets.commit_own(
             GroupQueue { topic: "WireTJ", group: "CGJ", queue },
             offset,
             test.now,
@@ -239,7 +239,7 @@ fn everything_is_there_again_after_a_restart() {
     let mut test = TestBroker::new();
     test.send("Orders", 0, "", "x");
     test.beat(&test.peer, "g", vec![SubscriptionData::by_tags("Orders", "*", test.now)]);
-    test.broker.tables.offsets.commit(
+    test.broker.tables.offsets.commit_own(
         GroupQueue { topic: "Orders", group: "g", queue: 0 },
         1,
         test.now,
@@ -375,7 +375,7 @@ fn lists_of_topics_and_groups_are_deleted_unless_a_name_is_refused() {
     for name in ["A", "B", "C"] {
         test.create_topic(skua_protocol::body::TopicConfig::new(name, 1, 6));
         test.beat(&test.peer, name, Vec::new());
-        tables.offsets.commit(GroupQueue { topic: "C", group: name, queue: 0 }, 1, test.now);
+        tables.offsets.commit_own(GroupQueue { topic: "C", group: name, queue: 0 }, 1, test.now);
     }
     let invalid = skua_protocol::ResponseCode::InvalidParameter as i32;
     assert_eq!(code(5002, r#"{"topicList":["C","TBW102"]}"#), invalid);

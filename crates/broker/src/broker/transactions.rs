@@ -398,7 +398,7 @@ impl TransactionContext<'_> {
             let commit = |topic, offset: u64| {
                 let key =
                     GroupQueue { topic, group: TRANSACTION_GROUP, queue: HALF_QUEUE_ID.0 as i32 };
-                offsets.commit(key, offset as i64, now);
+                offsets.commit_own(key, offset as i64, now);
             };
             commit(HALF_TOPIC, progress.half);
             commit(OP_HALF_TOPIC, progress.op);

@@ -78,7 +78,7 @@ impl ConsumerOffsets {
         key: GroupQueue<&str>,
         change: impl FnOnce(&mut QueueOffsetEntry) -> bool,
     ) {
-        match self.with_marks(key, |marks| change(marks).then(|| marks.is_for_log())) {
+        match self.with_marks(key, |marks| change(marks).then(|| marks.is_for_log())).flatten() {
             Some(true) => self.journal.push(key),
             Some(false) => self.journal.mark_urgent(),
             None => {}
@@ -182,12 +182,12 @@ impl ReplicatedTable for ConsumerOffsets {
         };
         let mut taken = OffsetChanges { removed_topics, removed_groups, ..Default::default() };
         for GroupQueue { topic, group, queue } in keys {
-            let (offset, is_back) = self.with_mut(&group, &topic, |progress| {
-                let marks = progress.marks_mut(queue);
-                (marks.logged, marks.pending) = (true, false);
-                (marks.committed, std::mem::take(&mut marks.back))
-            });
-            if let Some(offset) = offset {
+            let changed =
+                self.with_marks(GroupQueue { topic: &topic, group: &group, queue }, |marks| {
+                    (marks.logged, marks.pending) = (true, false);
+                    (marks.committed, std::mem::take(&mut marks.back))
+                });
+            if let Some((Some(offset), is_back)) = changed {
                 let key = format!("{topic}{TOPIC_GROUP_SEPARATOR}{group}");
                 if is_back {
                     taken.set_back.entry(key.clone()).or_default().insert(queue);
@@ -233,7 +233,7 @@ impl ReplicatedTable for ConsumerOffsets {
         for (key, queues) in changes.offset_table {
             let Some((topic, group)) = split_topic_and_group(&key) else { continue };
             let set_back = changes.set_back.get(&key);
-            self.with_mut(group, topic, |progress| {
+            self.with_added(group, topic, |progress| {
                 for (queue, offset) in queues {
                     let is_back = set_back.is_some_and(|queues| queues.contains(&queue));
                     let marks = progress.marks_mut(queue);

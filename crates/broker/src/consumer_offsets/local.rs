@@ -8,6 +8,7 @@ use skua_protocol::names::split_topic_and_group;
 use skua_protocol::sync::lock;
 
 use super::{ConsumerOffsets, LocalCommit};
+use crate::group_queue::GroupQueue;
 
 impl ConsumerOffsets {
     /// This broker is a slave. From now on commits are marked until the master has them.
@@ -72,8 +73,8 @@ impl ConsumerOffsets {
 
     /// The master has the offset.
     pub(crate) fn mark_commit_known(&self, commit: &LocalCommit) {
-        self.with_mut(&commit.group, &commit.topic, |progress| {
-            let marks = progress.marks_mut(commit.queue);
+        let key = GroupQueue { topic: &*commit.topic, group: &*commit.group, queue: commit.queue };
+        self.with_marks(key, |marks| {
             if marks.committed == Some(commit.offset) {
                 marks.local = false;
             }
@@ -85,7 +86,7 @@ impl ConsumerOffsets {
     pub(crate) fn copy_from_master(&self, file: File) {
         for (key, offsets) in file.offset_table {
             let Some((topic, group)) = split_topic_and_group(&key) else { continue };
-            self.with_mut(group, topic, |progress| {
+            self.with_added(group, topic, |progress| {
                 for (queue, offset) in offsets {
                     let marks = progress.marks_mut(queue);
                     if !marks.local || marks.committed.is_none_or(|committed| committed <= offset) {

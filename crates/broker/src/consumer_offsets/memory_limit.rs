@@ -147,7 +147,7 @@ impl ConsumerOffsets {
         };
         let inherited = self.with(group, topic, of_other).flatten().unwrap_or(0);
         self.room.check(pair + missing as u64 * QUEUE_JSON_LEN, inherited, missing, &holder)?;
-        self.with_mut(group, topic, |progress| {
+        self.with_added(group, topic, |progress| {
             let amount = progress.charge.take().map_or(0, |old| old.amount());
             progress.charge = Some(self.room.holders.take(holder, amount));
             for queue in queues {
@@ -162,10 +162,11 @@ impl ConsumerOffsets {
 mod tests {
     use std::net::Ipv4Addr;
 
-    use skua_protocol::Millis;
+    use skua_protocol::{Millis, PhysicalOffset};
 
     use super::*;
     use crate::group_queue::GroupQueue;
+    use crate::table_change::ReplicatedTable;
 
     fn holder(last: u8) -> QuotaOwner {
         QuotaOwner::at(Ipv4Addr::new(10, 0, 0, last).into())
@@ -179,6 +180,22 @@ mod tests {
             let _ = table.make_room(&group, "wide", 0..4096, || holder(2));
         }
         assert!((70..90).contains(&table.percent_taken()), "{}", table.percent_taken());
+    }
+
+    #[test]
+    fn late_changes_do_not_bring_deleted_entries_back() {
+        let table = ConsumerOffsets::new(1, MemoryBudget::UNLIMITED, Millis(0));
+        let key = GroupQueue { topic: "T", group: "g", queue: 0 };
+        table.lead();
+        table.make_room("g", "T", 0..1, || holder(1)).expect("little");
+        table.commit(key, 1, Millis(0));
+        table.remove_group("g");
+        table.commit(key, 2, Millis(0));
+        table.commit_forward(key, 3, Millis(0));
+        table.reset(key, 4);
+        table.note_pop(key, 4, PhysicalOffset(1), PhysicalOffset(0));
+        table.take_changes(&mut <_>::default());
+        assert_eq!(table.text_len(), 0);
     }
 
     #[test]

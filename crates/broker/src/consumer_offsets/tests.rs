@@ -1,3 +1,4 @@
+use skua_protocol::quota::QuotaOwner;
 use skua_seeds::Random;
 
 use super::*;
@@ -20,8 +21,8 @@ fn offsets() -> ConsumerOffsets {
 fn a_commit_is_read_back_and_may_go_back() {
     let table = offsets();
     assert_eq!(table.committed(GroupQueue { topic: "t", group: "g", queue: 0 }), None);
-    table.commit(GroupQueue { topic: "t", group: "g", queue: 0 }, 5, Millis(8));
-    table.commit(GroupQueue { topic: "t", group: "g", queue: 0 }, 3, Millis(8));
+    table.commit_own(GroupQueue { topic: "t", group: "g", queue: 0 }, 5, Millis(8));
+    table.commit_own(GroupQueue { topic: "t", group: "g", queue: 0 }, 3, Millis(8));
     assert_eq!(table.committed(GroupQueue { topic: "t", group: "g", queue: 0 }), Some(3));
     assert_eq!(table.committed(GroupQueue { topic: "t", group: "g", queue: 1 }), None);
     assert_eq!(table.committed(GroupQueue { topic: "t", group: "h", queue: 0 }), None);
@@ -30,7 +31,7 @@ fn a_commit_is_read_back_and_may_go_back() {
 #[test]
 fn a_reset_mark_stands_until_a_pull_takes_it() {
     let table = offsets();
-    table.commit(GroupQueue { topic: "t", group: "g", queue: 0 }, 5, Millis(8));
+    table.commit_own(GroupQueue { topic: "t", group: "g", queue: 0 }, 5, Millis(8));
     table.reset(GroupQueue { topic: "t", group: "g", queue: 0 }, 1);
     assert!(table.is_reset(GroupQueue { topic: "t", group: "g", queue: 0 }));
     assert_eq!(table.committed(GroupQueue { topic: "t", group: "g", queue: 0 }), Some(1));
@@ -42,8 +43,8 @@ fn a_reset_mark_stands_until_a_pull_takes_it() {
 #[test]
 fn the_file_reads_back_and_javas_bare_keys_read_too() {
     let table = offsets();
-    table.commit(GroupQueue { topic: "t", group: "g", queue: 0 }, 5, Millis(8));
-    table.commit(GroupQueue { topic: "t", group: "g", queue: 3 }, 6, Millis(9));
+    table.commit_own(GroupQueue { topic: "t", group: "g", queue: 0 }, 5, Millis(8));
+    table.commit_own(GroupQueue { topic: "t", group: "g", queue: 3 }, 6, Millis(9));
     table.note_pull(GroupQueue { topic: "t", group: "g", queue: 0 }, 9, QueueRead::ANY);
     let copy = offsets();
     copy.load(&file_with(&table.encode_for_slaves())).expect("own file");
@@ -71,9 +72,9 @@ fn a_broken_file_is_an_error_and_changes_nothing() {
 #[test]
 fn topics_and_groups_are_found_by_each_other_and_forgotten() {
     let table = offsets();
-    table.commit(GroupQueue { topic: "t", group: "g", queue: 0 }, 1, Millis(0));
-    table.commit(GroupQueue { topic: "u", group: "g", queue: 0 }, 1, Millis(0));
-    table.commit(GroupQueue { topic: "t", group: "h", queue: 0 }, 1, Millis(0));
+    table.commit_own(GroupQueue { topic: "t", group: "g", queue: 0 }, 1, Millis(0));
+    table.commit_own(GroupQueue { topic: "u", group: "g", queue: 0 }, 1, Millis(0));
+    table.commit_own(GroupQueue { topic: "t", group: "h", queue: 0 }, 1, Millis(0));
     table.note_pull(GroupQueue { topic: "t", group: "only-pulled", queue: 0 }, 1, QueueRead::ANY);
     assert_eq!(table.topics_of("g"), ["t".to_owned(), "u".to_owned()].into());
     assert_eq!(table.groups_of("t"), ["g".to_owned(), "h".to_owned()].into());
@@ -87,7 +88,7 @@ fn topics_and_groups_are_found_by_each_other_and_forgotten() {
 fn an_unchanged_table_is_not_written_again() {
     let table = offsets();
     assert!(table.encode_if_changed(PhysicalOffset(0)).is_none());
-    table.commit(GroupQueue { topic: "t", group: "g", queue: 0 }, 1, Millis(0));
+    table.commit_own(GroupQueue { topic: "t", group: "g", queue: 0 }, 1, Millis(0));
     assert!(table.encode_if_changed(PhysicalOffset(0)).is_some());
     assert!(table.encode_if_changed(PhysicalOffset(0)).is_none());
 }
@@ -125,10 +126,11 @@ fn play(seed: u64) {
         let key = (group, topic, queue);
         match chance.below(16) {
             0..=7 | 14 => {
-                table.commit(GroupQueue { topic: &t, group: &g, queue }, offset, Millis(step));
+                table.commit_own(GroupQueue { topic: &t, group: &g, queue }, offset, Millis(step));
                 known.insert(key, offset);
             }
             8 => {
+                table.add_own(GroupQueue { topic: &t, group: &g, queue });
                 table.reset(GroupQueue { topic: &t, group: &g, queue }, offset);
                 known.insert(key, offset);
                 resets.insert(key, offset);
@@ -147,6 +149,8 @@ fn play(seed: u64) {
             }
             12 => {
                 let to = chance.below(3);
+                let owner = || QuotaOwner::User("ann".into());
+                table.make_room(&format!("g{to}"), &t, 0..4, owner).expect("little");
                 table.clone_group(&g, &format!("g{to}"), &t);
                 let cloned: Vec<_> = known
                     .iter()

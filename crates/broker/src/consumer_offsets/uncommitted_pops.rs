@@ -65,7 +65,7 @@ impl ConsumerOffsets {
         if dispatched >= end {
             return;
         }
-        self.with_mut(group, topic, |progress| {
+        self.with_known(group, topic, |progress| {
             let popped = &mut progress.popped;
             popped.retain(|pop| pop.end > dispatched);
             let is_full = popped.len() >= TRACKED_POPS_MAX;
@@ -87,6 +87,7 @@ mod tests {
     fn a_pop_without_its_check_point_is_undone() {
         let offsets =
             ConsumerOffsets::new(1, skua_protocol::memory::MemoryBudget::UNLIMITED, Millis(0));
+        offsets.add_own(GroupQueue { topic: "T", group: "g", queue: 0 });
         let pop = |from: i64, end: u64, confirmed: u64| {
             let (end, confirmed) = (PhysicalOffset(end), PhysicalOffset(confirmed));
             offsets.note_pop(GroupQueue { topic: "T", group: "g", queue: 0 }, from, end, confirmed);

@@ -432,6 +432,7 @@ async fn wait(
         if in_flight.is_none()
             || why == WakeReason::Closed
             || broker.tables.topics.is_unreadable(pop.topic_name())
+            || !broker.tables.groups.contains(pop.group_name())
         {
             return last.answer();
         }

@@ -232,7 +232,7 @@ mod tests {
         for name in ["T", "%RETRY%g_T"] {
             test.create_topic(TopicConfig::new(name, 1, 6));
             let key = GroupQueue { topic: name, group: "g", queue: 0 };
-            test.broker.tables.offsets.commit(key, 0, test.now);
+            test.broker.tables.offsets.commit_own(key, 0, test.now);
             let (topic, stats) =
                 (test.broker.tables.topics.get(name).expect("made"), test.broker.stats());
             let got = crate::stats::Traffic { queue: 0, messages: 3, bytes: 9 };
@@ -253,7 +253,11 @@ mod tests {
             let (topic, group) = (&format!("T{nth}"), &format!("g{nth}"));
             test.create_topic(TopicConfig::new(topic, 4, 6));
             test.beat(&test.peer, group, vec![SubscriptionData::by_tags(topic, "*", Millis(1))]);
-            test.broker.tables.offsets.commit(GroupQueue { topic, group, queue: 3 }, 1, test.now);
+            test.broker.tables.offsets.commit_own(
+                GroupQueue { topic, group, queue: 3 },
+                1,
+                test.now,
+            );
         }
         for queue in [3, 3, 0, 2] {
             test.pass(10);

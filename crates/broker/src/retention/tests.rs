@@ -123,7 +123,7 @@ fn what_known_groups_have_not_consumed_is_needed() {
     let test = filled();
     let at = |offset| test.store.physical_offset("TopicA", QueueId(0), QueueOffset(offset));
     assert_eq!(test.broker.queues().needed_from(), None);
-    test.broker.tables.offsets.commit(
+    test.broker.tables.offsets.commit_own(
         GroupQueue { topic: "TopicA", group: "Unknown", queue: 0 },
         1,
         test.now,
@@ -131,13 +131,13 @@ fn what_known_groups_have_not_consumed_is_needed() {
     assert_eq!(test.broker.queues().needed_from(), None);
     test.beat(&test.peer, "GroupA", Vec::new());
     test.beat(&test.peer, "GroupB", Vec::new());
-    test.broker.tables.offsets.commit(
+    test.broker.tables.offsets.commit_own(
         GroupQueue { topic: "TopicA", group: "GroupA", queue: 0 },
         10,
         test.now,
     );
     assert_eq!(test.broker.queues().needed_from(), None);
-    test.broker.tables.offsets.commit(
+    test.broker.tables.offsets.commit_own(
         GroupQueue { topic: "TopicA", group: "GroupB", queue: 0 },
         4,
         test.now,

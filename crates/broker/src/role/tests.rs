@@ -169,9 +169,9 @@ fn a_delayed_message_is_delivered_once_by_the_master_of_that_time() {
 fn offsets_do_not_go_back_when_the_new_master_has_older_ones() {
     let (a, b) = pair();
     (0..9).for_each(|_| drop(a.send("T", 0, "", "x")));
-    a.broker.tables.offsets.commit(GroupQueue { topic: "T", group: "g", queue: 0 }, 7, a.now);
+    a.broker.tables.offsets.commit_own(GroupQueue { topic: "T", group: "g", queue: 0 }, 7, a.now);
     b.copy_log(&a);
-    a.broker.tables.offsets.commit(GroupQueue { topic: "T", group: "g", queue: 0 }, 9, a.now);
+    a.broker.tables.offsets.commit_own(GroupQueue { topic: "T", group: "g", queue: 0 }, 9, a.now);
     a.broker.demote(1);
     a.broker.follow(1, a.now);
     drop(

@@ -121,7 +121,7 @@ fn the_group_agrees_on_an_offset_before_it_is_answered() {
     assert_eq!(ready(waiting).code, 0);
     assert_eq!(ready(asked).fields.get("offset"), Some("5"));
     // A commit that no answer waits for is written to the log with the query.
-    leader.broker.tables.offsets.commit(
+    leader.broker.tables.offsets.commit_own(
         GroupQueue { topic: "T", group: "TOOLS_CONSUMER", queue: 0 },
         6,
         leader.now,
@@ -143,7 +143,7 @@ fn commits_of_a_quiet_topic_wait_for_a_second_unless_they_are_the_first_or_go_ba
     let mut is_logged_at_once = |offset| {
         let (key, before) =
             (GroupQueue { topic: "T", group: "g", queue: 0 }, records_in(&leader.store));
-        leader.broker.tables.offsets.commit(key, offset, leader.now);
+        leader.broker.tables.offsets.commit_own(key, offset, leader.now);
         leader.broker.scheduler().wake_to_save_offsets(leader.now);
         leader.run_after(LINGER_MS);
         agree(&leader.store);
@@ -158,14 +158,14 @@ fn changes_that_no_answer_waits_for_share_a_record_and_reach_the_followers() {
     let mut leader = leader();
     let mut follower = TestBroker::with(MEMBER);
     for queue in 0..5_i32 {
-        leader.broker.tables.offsets.commit(
+        leader.broker.tables.offsets.commit_own(
             GroupQueue { topic: "T", group: "g", queue },
             7,
             leader.now,
         );
         leader.broker.scheduler().wake_to_save_offsets(leader.now);
     }
-    leader.broker.tables.offsets.commit(
+    leader.broker.tables.offsets.commit_own(
         GroupQueue { topic: "Gone", group: "g", queue: 0 },
         7,
         leader.now,
@@ -209,7 +209,7 @@ fn changes_that_no_answer_waits_for_share_a_record_and_reach_the_followers() {
 
     // Nothing has changed, so nothing is written.
     let end = leader.store.appended();
-    leader.broker.tables.offsets.commit(
+    leader.broker.tables.offsets.commit_own(
         GroupQueue { topic: "T", group: "g", queue: 0 },
         7,
         leader.now,

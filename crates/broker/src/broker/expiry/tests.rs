@@ -53,7 +53,7 @@ fn state(test: &TestBroker) -> RetentionState {
 }
 
 fn commit(test: &TestBroker, queue: i32, offset: i64) {
-    test.broker.tables.offsets.commit(
+    test.broker.tables.offsets.commit_own(
         GroupQueue { topic: "T", group: "g", queue },
         offset,
         test.now,
@@ -271,6 +271,7 @@ fn a_pop_keeps_its_file_while_its_check_point_waits_for_a_slave() {
     configure(&test, "fileReservedTime=0");
     test.send("T", 0, "", "waits");
     let key = GroupQueue { topic: "T", group: "g", queue: 0 };
+    test.broker.tables.offsets.add_own(key);
     test.broker.tables.offsets.note_pop(key, 0, PhysicalOffset(DISK), PhysicalOffset(0));
     commit(&test, 0, 1);
     fill(&test, "Filler");

@@ -115,7 +115,11 @@ fn offsets_and_the_progress_of_levels_are_saved() {
     test.run_after(8 * HOUR_MS);
     delay(&test, 1, "once");
     test.run_after(5_000);
-    test.broker.tables.offsets.commit(GroupQueue { topic: "T", group: "g", queue: 0 }, 1, test.now);
+    test.broker.tables.offsets.commit_own(
+        GroupQueue { topic: "T", group: "g", queue: 0 },
+        1,
+        test.now,
+    );
     test.broker.scheduler().wake_to_save_offsets(test.now);
     test.dispatch();
     test.run_after(-8 * HOUR_MS);

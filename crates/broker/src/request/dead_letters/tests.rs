@@ -29,7 +29,7 @@ fn with_consumer(expression: &str) -> TestBroker {
     let test = TestBroker::with("queueStuckMillis=6000");
     test.create_topic(TopicConfig { order: true, ..TopicConfig::new("T", 1, 6) });
     test.beat(&test.peer, "g", vec![tags("T", expression)]);
-    test.broker.tables.offsets.commit(KEY, 0, test.now);
+    test.broker.tables.offsets.commit_own(KEY, 0, test.now);
     test
 }
 
@@ -74,7 +74,7 @@ fn a_queue_is_stuck_only_while_a_wanted_message_waits_and_the_offset_stands() {
     (0..2).for_each(|_| drop(test.send("T", 0, "TAGS\u{1}eu\u{2}", "x")));
     assert_eq!(stuck_after(&mut test, 5), [0; 0], "the message is new");
     assert_eq!(stuck_after(&mut test, 3), [1]);
-    test.broker.tables.offsets.commit(KEY, 2, test.now);
+    test.broker.tables.offsets.commit_own(KEY, 2, test.now);
     assert_eq!(stuck_after(&mut test, 0), [0; 0]);
     assert_eq!(stuck_after(&mut test, 9), [2]);
     test.beat(&test.peer, "g", vec![tags("Other", "*")]);
@@ -221,7 +221,7 @@ fn a_stuck_queue_tells_what_has_happened_to_its_message() {
     assert_eq!((cause(&test), &sums(&test).stuck[0].last_read), (Some(StuckCause::NotRead), &None));
     pull(&test, 0);
     assert_eq!(cause(&test), Some(StuckCause::NotCommitted));
-    test.broker.tables.offsets.commit(KEY, 0, test.now);
+    test.broker.tables.offsets.commit_own(KEY, 0, test.now);
     pull(&test, 1);
     stuck_after(&mut test, 2);
     assert_eq!(cause(&test), Some(StuckCause::NotFinished));

@@ -239,7 +239,8 @@ async fn wait(
         };
         // A former master takes no message. The client's next pop finds the new master.
         let (now, in_flight) = (broker.clock.now(), broker.role.begin_request());
-        if why == WakeReason::Closed || in_flight.is_none() {
+        let is_deleted = !broker.tables.groups.contains(pop.group());
+        if why == WakeReason::Closed || in_flight.is_none() || is_deleted {
             return LitePopAttempt::default().answer(
                 &broker,
                 &pop,
@@ -325,19 +326,16 @@ fn from_queue(
     let Some(_guard) = broker.pop.try_lock_queue(key) else { return false };
     let orders = &broker.lite.orders;
     let id = pop.attempt_id.as_deref();
-    if orders.blocks(key, id, pop.invisible_time, now) {
+    if !broker.tables.groups.contains(group) || orders.blocks(key, id, pop.invisible_time, now) {
         return true;
     }
-    let room =
-        broker
-            .tables
-            .offsets
-            .make_room(group, queue, LITE_QUEUE_ID..LITE_QUEUE_ID + 1, || pop.holder.clone());
-    if let Err(error) = room {
-        skua_coverage::warn!(%error, group, queue, "a lite topic is passed over");
-        return true;
-    }
-    let offset = first_offset(broker, orders, key, CONSUME_INIT_MODE_MAX, now);
+    let offset = match first_offset(broker, orders, key, &pop.holder, CONSUME_INIT_MODE_MAX, now) {
+        Ok(offset) => offset,
+        Err(error) => {
+            skua_coverage::warn!(%error, group, queue, "a lite topic is passed over");
+            return true;
+        }
+    };
     let most = pop.max_messages - attempt.messages;
     let read = match read(broker, group, queue, (offset, most), now) {
         Ok(read) => read,

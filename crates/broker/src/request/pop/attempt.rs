@@ -7,6 +7,7 @@ use skua_protocol::blocking::block_in_place;
 use skua_protocol::memory::RESPONSE_LEN_SOFT_MAX;
 use skua_protocol::names::RETRY_PREFIX;
 use skua_protocol::properties::{self, Properties, PropertiesEditor};
+use skua_protocol::quota::QuotaOwner;
 use skua_protocol::record::{NewRecord, Record, stamp};
 use skua_protocol::request::PopMessageResponse;
 use skua_protocol::{
@@ -20,6 +21,7 @@ use skua_tiered::PendingRead;
 use super::{PopRequest, retry_topics};
 use crate::broker::Broker;
 use crate::broker::messages::MessageReader;
+use crate::consumer_offsets::OffsetTableFull;
 use crate::error::{QueueUnavailable, RequestError};
 use crate::group_queue::GroupQueue;
 use crate::pop::order;
@@ -239,15 +241,22 @@ fn from_queue(
         attempt.busy = true;
         return;
     };
-    // The deletion of the topic waits only for pops that hold their lock.
-    if !broker.tables.topics.contains(name) {
+    // A deletion waits only for pops that hold their lock.
+    if !broker.tables.topics.contains(name) || !broker.tables.groups.contains(group) {
         return;
     }
     if is_full(broker, key) {
         attempt.rest = attempt.rest.saturating_add(rest(offset_of(broker, key, pop.init_mode)));
         return;
     }
-    let mut offset = first_offset(broker, &broker.tables.orders, key, pop.init_mode, now);
+    let first = first_offset(broker, &broker.tables.orders, key, &pop.holder, pop.init_mode, now);
+    let mut offset = match first {
+        Ok(offset) => offset,
+        Err(full) => {
+            attempt.failed.get_or_insert(full.into());
+            return;
+        }
+    };
     if pop.ordered {
         let attempt_id = pop.attempt_id.as_deref();
         let invisible_time = pop.invisible_time;
@@ -459,14 +468,16 @@ fn is_full(broker: &Broker, key: GroupQueue<&str>) -> bool {
         && broker.pop.in_flight(key) as i64 > settings.broker.pop_inflight_message_threshold
 }
 
-/// Where the group goes on. Commits that offset after a reset, and for a new group.
+/// Where the group goes on. Commits that offset after a reset, and for a new group. A new entry
+/// counts for `holder`.
 pub(crate) fn first_offset(
     broker: &Broker,
     orders: &ConsumerOrderInfos,
     key: GroupQueue<&str>,
+    holder: &QuotaOwner,
     init_mode: i32,
     now: Millis,
-) -> i64 {
+) -> Result<i64, OffsetTableFull> {
     let offsets = &broker.tables.offsets;
     let commit = |offset| {
         offsets.commit(key, offset, now);
@@ -477,13 +488,17 @@ pub(crate) fn first_offset(
             orders.clear(key);
             commit(offset)
         }
-        None => {
-            let committed = offsets.committed(key).filter(|&offset| offset >= 0);
-            committed.unwrap_or_else(|| commit(offset_of(broker, key, init_mode)))
-        }
+        None => match offsets.committed(key) {
+            Some(offset @ 0..) => offset,
+            _ => {
+                offsets
+                    .make_room(key.group, key.topic, key.queue..=key.queue, || holder.clone())?;
+                commit(offset_of(broker, key, init_mode))
+            }
+        },
     };
     broker.scheduler().wake_to_save_offsets(now);
-    first
+    Ok(first)
 }
 
 /// Where the group goes on or, if it is new, where it would start.

@@ -1,7 +1,9 @@
 use skua_protocol::ResponseCode;
 use skua_protocol::body::TopicConfig;
 use skua_protocol::record::Message;
-use skua_protocol::request::{AckMessage, ChangeMessageInvisibleTime, DeleteTopicInBroker};
+use skua_protocol::request::{
+    AckMessage, ChangeMessageInvisibleTime, DeleteSubscriptionGroup, DeleteTopicInBroker,
+};
 use skua_protocol::service::Service;
 
 use super::*;
@@ -330,6 +332,30 @@ fn waiting_pops_are_woken_by_arrivals_one_each() {
 }
 
 #[test]
+fn a_waiting_pop_of_a_deleted_group_takes_nothing_and_leaves_no_offset() {
+    let test = with_topic("");
+    let parked = waiting(&test, &test.peer);
+    ok(&test
+        .request(&DeleteSubscriptionGroup { group_name: "g".into(), clean_offset: Some(true) }));
+    test.send("T", 0, "", "a");
+    assert_eq!(code(&ready(parked)), ResponseCode::PollingTimeout);
+    assert_eq!(test.broker.tables.offsets.text_len(), 0);
+}
+
+#[test]
+fn a_waiting_pop_gets_no_offsets_beyond_the_share_of_its_sender() {
+    let test = with_topic("memoryLimitMiB=64");
+    let (parked, offsets) = (waiting(&test, &test.peer), &test.broker.tables.offsets);
+    // A new group has the name of a deleted one.
+    offsets.remove_group("g");
+    let add = |queue| offsets.make_room("other", "T", queue..=queue, || Peer::holder(&*test.peer));
+    assert!((0..).map(add).any(|room| room.is_err()));
+    test.send("T", 0, "", "a");
+    assert!(bodies(&ready(parked)).is_empty());
+    assert!(offsets.committed_queues("g", "T").is_empty());
+}
+
+#[test]
 fn a_waiting_pop_gets_no_check_point_beyond_the_share_of_its_sender() {
     let mut test = with_topic("memoryLimitMiB=64");
     let mut parked = waiting(&test, &test.peer);
@@ -410,7 +436,11 @@ fn an_ordered_pop_ends_although_a_replica_has_brought_a_later_offset() {
         test.send("T", 0, "", body);
     }
     let first = popped(&test.request(&ordered(2, "one")));
-    test.broker.tables.offsets.commit(GroupQueue { topic: "T", group: "g", queue: 0 }, 1, test.now);
+    test.broker.tables.offsets.commit_own(
+        GroupQueue { topic: "T", group: "g", queue: 0 },
+        1,
+        test.now,
+    );
     for message in &first {
         ok(&test.request(&ack(message)));
     }

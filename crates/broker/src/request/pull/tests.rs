@@ -328,7 +328,11 @@ fn a_pull_commits_its_offset_the_first_time_only() {
         test.broker.tables.offsets.committed(GroupQueue { topic: "T", group: "g", queue: 0 }),
         Some(3)
     );
-    test.broker.tables.offsets.commit(GroupQueue { topic: "T", group: "g", queue: 0 }, 5, test.now);
+    test.broker.tables.offsets.commit_own(
+        GroupQueue { topic: "T", group: "g", queue: 0 },
+        5,
+        test.now,
+    );
     test.send("T", 0, "", "x");
     ready(waiting);
     assert_eq!(
@@ -348,7 +352,11 @@ fn an_offset_reset_is_returned_once_and_commits_before_that_are_ignored() {
         .groups
         .update(vec![SubscriptionGroupConfig::new("g")], &TableWriter::BROKER, test.now)
         .expect("saved");
-    test.broker.tables.offsets.commit(GroupQueue { topic: "T", group: "g", queue: 0 }, 2, test.now);
+    test.broker.tables.offsets.commit_own(
+        GroupQueue { topic: "T", group: "g", queue: 0 },
+        2,
+        test.now,
+    );
     test.broker.tables.offsets.reset(GroupQueue { topic: "T", group: "g", queue: 0 }, 1);
     let commit = UpdateConsumerOffset {
         consumer_group: "g".into(),

@@ -238,7 +238,7 @@ fn a_deletion_loads_no_queue_for_retry_topics_that_do_not_exist() {
     let (test, eve) = (TestBroker::with(SMALL), peer(1, "eve"));
     assert_eq!(ask(&test, &eve, make_topic("T", 1)).code, 0);
     let key = crate::group_queue::GroupQueue { topic: "T", group: "g", queue: 0 };
-    test.broker.tables.offsets.commit(key, 0, test.broker.clock.now());
+    test.broker.tables.offsets.commit_own(key, 0, test.broker.clock.now());
     assert_eq!(
         ask(&test, &eve, Command::request(&DeleteTopicInBroker { topic: "T".into() })).code,
         0
