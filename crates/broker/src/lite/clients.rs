@@ -420,7 +420,10 @@ impl LiteClients {
                 reset(queue, by, StartPosition::Min, at);
             }
             if self.subscriptions.get(&member).is_none_or(|it| it.queues.is_empty()) {
-                self.remove_client(&member.0, &member.1, at);
+                // As in Java, the client keeps its events until it counts as idle.
+                self.subscriptions.remove(&member);
+                self.peers.remove(&member);
+                self.unschedule(&DispatchTarget::Client(member));
             }
         }
     }

@@ -162,14 +162,14 @@ impl World {
             assert!(exclusive <= 1, "{exclusive} clients have {queue}");
         }
         assert!(!self.clients.events.values().any(LiteEventQueue::are_too_many));
-        // No state outlives the subscription that counts for it.
-        let LiteClients { subscriptions, members, wildcards, events, rounds, .. } = &self.clients;
+        // No wildcard and no round outlives the subscription that counts for it.
+        let LiteClients { subscriptions, members, wildcards, rounds, .. } = &self.clients;
         assert_eq!(!wildcards.is_empty(), members.contains_key(&wildcard_mark(PARENT, "wild")));
-        let with_rounds = rounds.iter().filter_map(|(_, round)| match round {
+        let mut with_rounds = rounds.iter().filter_map(|(_, round)| match round {
             DispatchTarget::Client(client) => Some(client),
             DispatchTarget::Wildcard { .. } => None,
         });
-        assert!(events.keys().chain(with_rounds).all(|client| subscriptions.contains_key(client)));
+        assert!(with_rounds.all(|client| subscriptions.contains_key(client)));
     }
 
     /// If all clients ask for their events, no message stays.
