@@ -31,10 +31,10 @@ use smol_str::SmolStr;
 
 use crate::files::{ConfigFile, LoadError};
 use crate::group_queue::GroupQueue;
-use crate::shrink::Shrink;
 use change_tracker::OffsetChangeTracker;
 use jumps::OffsetJumps;
 use memory_limit::OffsetTableQuota;
+use skua_protocol::shrink::Shrink;
 use uncommitted_pops::UncommittedPop;
 
 pub(crate) use memory_limit::OffsetTableFull;

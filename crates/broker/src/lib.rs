@@ -47,7 +47,6 @@ mod retention;
 mod role;
 mod runtime;
 mod settings;
-mod shrink;
 pub mod sql92;
 mod static_topics;
 mod stats;

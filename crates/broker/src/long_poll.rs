@@ -19,7 +19,7 @@ use skua_protocol::{Millis, QueueId, TopicQueue};
 use tokio::sync::oneshot::Sender;
 
 use crate::filter::MessageFilter;
-use crate::shrink::Shrink;
+use skua_protocol::shrink::Shrink;
 
 const SHARD_COUNT: usize = 32;
 /// The shortest time between two rounds that end waiting pulls. With 50,000 pulls, one ends in each

@@ -14,9 +14,9 @@ use skua_protocol::Millis;
 use skua_protocol::body::{DataVersion, MessageQueue};
 use skua_protocol::sync::lock;
 
-use crate::shrink::Shrink;
 use crate::table_change::{DirtyKeys, LOCKS_PER_RECORD_MAX, MetadataRecord, ReplicatedTable};
 use crate::tables::quota::{Table, TableEntry, TableQuotaError, TableWriter};
+use skua_protocol::shrink::Shrink;
 
 /// A lock expires after this time without a renewal (Java:
 /// `rocketmq.broker.rebalance.lockMaxLiveTime`). Clients renew their locks every 20 s.

@@ -33,6 +33,7 @@ pub mod request_code;
 mod response_code;
 mod search;
 pub mod service;
+pub mod shrink;
 pub mod sync;
 pub mod tolerated;
 mod topic_queue;

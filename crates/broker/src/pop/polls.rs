@@ -19,7 +19,7 @@ use skua_protocol::sync::lock;
 use super::receipt::{retry_topic_v1, retry_topic_v2};
 use crate::group_queue::GroupQueue;
 use crate::long_poll::{PollOwner, PollsByConnection, SuspendedRequest, WakeReason};
-use crate::shrink::Shrink;
+use skua_protocol::shrink::Shrink;
 
 /// The queue id of polls that wait for all queues.
 pub(crate) const ANY_QUEUE_ID: i32 = -1;

@@ -16,8 +16,8 @@ use skua_protocol::memory::MemoryBudget;
 use skua_protocol::sync::lock;
 
 use crate::clock::is_due;
-use crate::shrink::Shrink;
 use item::TICK_MS;
+use skua_protocol::shrink::Shrink;
 use topic::StatsBudget;
 
 pub(crate) use failed_sends::{FailedSends, SendFailure};

@@ -12,7 +12,7 @@ use smol_str::SmolStr;
 
 use super::histogram::Histogram;
 use super::item::{StatsItem, TickCount};
-use crate::shrink::Shrink;
+use skua_protocol::shrink::Shrink;
 
 /// About the memory of a group's counters in a topic, and of those in one queue, with their samples.
 const GROUP_BYTES: usize = 2048;

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::clock::is_due;
 use crate::lite::parent_of;
-use crate::shrink::Shrink;
+use skua_protocol::shrink::Shrink;
 
 /// A client that has events but does not ask for them counts as gone after this time.
 const IDLE_TIMEOUT_WITH_EVENTS_MS: i64 = 10_000;

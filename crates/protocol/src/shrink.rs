@@ -7,7 +7,7 @@ use std::hash::Hash;
 /// Small collections keep their room, because they often grow again.
 const SPARE_ENTRIES: usize = 8;
 
-pub(crate) trait Shrink {
+pub trait Shrink {
     /// Frees memory if less than a quarter is in use. Call it after each removal.
     fn shrink_if_sparse(&mut self);
 }
