@@ -17,7 +17,7 @@ use std::sync::atomic::Ordering;
 use super::entry::{ENTRY_LEN, RawQueueEntry};
 use super::queue::{ConsumeQueue, ConsumeQueueExt, QueueState};
 use super::{ConsumeQueues, merge};
-use crate::disk::{BlockingMode, DiskFile, DiskResult, FileAllocation};
+use crate::disk::{BlockingMode, DiskFile, DiskResult};
 use crate::file_names::base_of;
 use crate::handles::FileKey;
 
@@ -204,7 +204,7 @@ impl ConsumeQueues {
         }
         if !extension.files.contains(&base) {
             let path = self.extension_path(queue, base);
-            let file = self.disk.create(&path, file_size, FileAllocation::Sparse)?;
+            let file = self.create_file(&path, file_size)?;
             self.handles.insert(FileKey { owner: Self::extension_owner(queue), base }, file);
             if extension.files.is_empty() {
                 extension.files.start = base;

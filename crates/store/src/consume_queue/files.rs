@@ -103,7 +103,7 @@ impl ConsumeQueues {
             return Err(DiskError::new("create", &path, io::ErrorKind::NotFound));
         }
         let file_size = self.file_size(queue);
-        let file = self.disk.create(&path, file_size, FileAllocation::Sparse)?;
+        let file = self.create_file(&path, file_size)?;
         self.handles.insert(FileKey { owner: queue.owner, base }, Arc::clone(&file));
         if state.files.is_empty() {
             state.files = base..base + file_size;
@@ -111,6 +111,20 @@ impl ConsumeQueues {
             state.files.end = base + file_size;
         }
         Ok(file)
+    }
+
+    /// Creates a file after the end of a queue. A file that is already there has nothing of this queue. It
+    /// is replaced, because one topic must not stop all writes.
+    pub(super) fn create_file(&self, path: &Path, len: u64) -> DiskResult<Arc<dyn DiskFile>> {
+        let create = || self.disk.create(path, len, FileAllocation::Sparse);
+        match create() {
+            Err(error) if error.cause.kind() == io::ErrorKind::AlreadyExists => {
+                skua_coverage::warn!(path = %path.display(), "a file of a former queue is replaced");
+                self.disk.remove(path)?;
+                create()
+            }
+            created => created,
+        }
     }
 
     pub(super) fn remove_file(
@@ -154,20 +168,22 @@ impl ConsumeQueues {
         wait: BlockingMode,
         out: &mut Vec<ConsumeQueueEntry>,
     ) -> DiskResult<()> {
-        let max = queue.max();
-        if from >= max {
+        if from >= queue.max() {
             return Ok(());
         }
         if queue.is_batch() {
             return self.batches(queue, from, count, wait, out);
         }
-        let to = max.min(from + count as u64);
         // The requested entries that are only in memory, if the first ones are in files.
         let newest: Vec<ConsumeQueueEntry>;
         let to = {
             let state = queue.state();
-            // New entries may have been added since; the tail ends at the present maximum.
+            // The end changes only under this lock. It moves back when a replica empties the queue.
             let end = queue.max();
+            if from >= end {
+                return Ok(());
+            }
+            let to = end.min(from + count as u64);
             let tail_start = end - state.tail.len() as u64;
             let in_memory = |range: Range<u64>| {
                 let slots = (range.start - tail_start) as usize..(range.end - tail_start) as usize;

@@ -245,8 +245,8 @@ impl ConsumeQueues {
         {
             return Arc::clone(&queues[at]);
         }
-        let is_batch = self.is_batch(topic);
         let mut topics = write_lock(shard);
+        let is_batch = self.is_batch(topic);
         let name =
             topics.get_key_value(topic).map_or_else(|| topic.into(), |(name, _)| name.clone());
         let queues = topics.entry(SmolStr::clone(&name)).or_default();
@@ -271,10 +271,12 @@ impl ConsumeQueues {
         if self.is_batch(topic) {
             return;
         }
-        write_lock(&self.batch_topics).insert(Arc::from(topic));
-        self.any_batch.store(true, Ordering::SeqCst);
         // A reader may have added them to the table as normal queues.
-        self.forget(topic).iter().for_each(|queue| self.forget_files(queue));
+        let gone = self.forget_if(topic, |batch_topics| {
+            self.any_batch.store(true, Ordering::SeqCst);
+            batch_topics.insert(Arc::from(topic))
+        });
+        gone.iter().for_each(|queue| self.forget_files(queue));
     }
 
     /// Makes the folder of a new batch topic. Without it, every start would take the batch queues
@@ -283,14 +285,21 @@ impl ConsumeQueues {
         // A disk makes folders only for files.
         let file = self.topic_dir(topic, true).join("new");
         block_in_place(|| {
-            self.disk.create(&file, 1, crate::disk::FileAllocation::Sparse)?;
+            self.create_file(&file, 1)?;
             self.disk.remove(&file)
         })
     }
 
-    /// Removes the topic's queues from memory.
-    fn forget(&self, topic: &str) -> Vec<Arc<ConsumeQueue>> {
-        let gone = write_lock(self.shard(topic)).remove(topic).unwrap_or_default();
+    /// Removes the topic's queues from memory if `change` returns true. The kind of a topic changes only
+    /// here, so that all its queues in memory have the same kind.
+    fn forget_if(
+        &self,
+        topic: &str,
+        change: impl FnOnce(&mut HashSet<Arc<str>>) -> bool,
+    ) -> Vec<Arc<ConsumeQueue>> {
+        let mut topics = write_lock(self.shard(topic));
+        let forgets = change(&mut write_lock(&self.batch_topics));
+        let gone = forgets.then(|| topics.remove(topic)).flatten().unwrap_or_default();
         for queue in &gone {
             queue.mark_deleted();
         }
@@ -493,7 +502,10 @@ impl ConsumeQueues {
     pub(crate) fn detach(&self, topic: &str, end: u64) -> Vec<Arc<ConsumeQueue>> {
         *lock(&self.deleting) = Some(topic.into());
         self.note_deleted(topic, end);
-        self.forget(topic)
+        self.forget_if(topic, |batch_topics| {
+            batch_topics.remove(topic);
+            true
+        })
     }
 
     /// Makes dispatch skip the topic's records before `end`.
@@ -546,7 +558,7 @@ impl ConsumeQueues {
         *lock(&self.deleting) = None;
         if removed.is_err() {
             // Queues that were loaded as empty ones may still have files.
-            self.forget(topic);
+            self.forget_if(topic, |_| true);
         }
         removed
     }
@@ -561,28 +573,20 @@ impl ConsumeQueues {
             self.forget_files(queue);
         }
         self.forget_bounds(topic)?;
-        let is_batch = self.is_batch(topic);
-        let dir = self.topic_dir(topic, is_batch);
-        if is_batch {
-            write_lock(&self.batch_topics).remove(topic);
-            // Otherwise a new topic of the same name would get these queues.
-            self.forget(topic).iter().for_each(|queue| self.forget_files(queue));
-        }
-        for queue in self.disk.list(&dir)?.into_iter().filter(|entry| entry.is_dir) {
-            let dir = dir.join(&queue.name);
-            self.disk.remove_dir(&dir)?;
-        }
-        self.disk.remove_dir(&dir)?;
-        self.names.remove(topic);
-        let beside = self.extension_dir(topic);
-        if !self.disk.list(&beside)?.is_empty() {
-            for queue in self.disk.list(&beside)? {
-                self.disk.remove_dir(&beside.join(&queue.name))?;
+        // A topic can have files of both kinds, because delayed messages also arrive while it does not exist.
+        for parent in [&self.batch_dir, &self.extension_dir, &self.dir] {
+            let dir = topic_folder(parent, topic);
+            if parent != &self.dir && !self.disk.exists(&dir) {
+                continue;
             }
-            self.disk.remove_dir(&beside)?;
-            self.disk.sync_deletions(&self.extension_dir)?;
+            for queue in self.disk.list(&dir)?.into_iter().filter(|entry| entry.is_dir) {
+                self.disk.remove_dir(&dir.join(&queue.name))?;
+            }
+            self.disk.remove_dir(&dir)?;
+            self.disk.sync_deletions(parent)?;
         }
-        self.disk.sync_deletions(if is_batch { &self.batch_dir } else { &self.dir })
+        self.names.remove(topic);
+        Ok(())
     }
 
     /// Deletes the files of all queues.

@@ -8,6 +8,7 @@ mod corruption;
 mod crash;
 mod cut;
 mod damage;
+mod deletion;
 mod flush;
 mod folders;
 mod golden;
