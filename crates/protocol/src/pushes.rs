@@ -9,7 +9,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use crate::memory::MemoryBudget;
-use crate::quota::{QuotaOwner, QuotaUsage, evict, room};
+use crate::quota::{FairQuota, QuotaOwner, QuotaPermit, QuotaUsage, evict, room};
 use crate::service::{ConnectionId, PeerError};
 use crate::sync::lock;
 use crate::units::Millis;
@@ -18,6 +18,8 @@ use crate::units::Millis;
 const STALL_THRESHOLD_MS: i64 = 1_000;
 /// How soon clients are looked through again after none gave way.
 const EVICTION_SCAN_INTERVAL_MS: i64 = 100;
+/// The memory of a call while it waits for its answer.
+const CALL_BYTES: u64 = 512;
 
 /// A connection or a stream on which bytes wait for a client.
 pub trait EvictableConnection: Send + Sync {
@@ -30,6 +32,8 @@ pub trait EvictableConnection: Send + Sync {
 pub struct PushBudget {
     max: u64,
     table: Mutex<PushTable>,
+    /// The calls that wait for the answers of clients.
+    calls: FairQuota,
 }
 
 #[derive(Default)]
@@ -63,7 +67,7 @@ impl fmt::Debug for PushBudget {
 
 impl PushBudget {
     pub fn new(max: u64) -> Self {
-        Self { max, table: Mutex::default() }
+        Self { max, table: Mutex::default(), calls: FairQuota::default() }
     }
 
     fn table(&self) -> MutexGuard<'_, PushTable> {
@@ -158,6 +162,19 @@ impl Outbox {
         });
         waiting.bytes += len;
         Ok(gone)
+    }
+
+    /// Counts a call to this client of `holder`. It must count until its answer or its timeout, also if its
+    /// caller is gone.
+    ///
+    /// # Errors
+    /// If the clients of `holder` have their share of calls.
+    pub fn begin_call(&self, holder: QuotaOwner) -> Result<QuotaPermit, PeerError> {
+        let limit = self.all.max / CALL_BYTES;
+        if !self.all.calls.has_room(limit, &holder, 1) {
+            return Err(PeerError::Full { what: "calls to all clients", limit });
+        }
+        Ok(self.all.calls.take(holder, 1))
     }
 
     /// The client takes `len` of its bytes.

@@ -1,8 +1,8 @@
 //! The bounded pool for handlers that may wait for the disk.
 //!
-//! Jobs run to their end even if their connection no longer needs the result, so a connection that
-//! is not polled cannot block a thread. Clients take turns, and so do the connections of a client.
-//! No client gets all threads.
+//! A job that has begun runs to its end, so a connection that is not polled cannot block a thread. A job
+//! that waits ends with its connection. Clients take turns, and so do the connections of a client. No
+//! client gets all threads.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -14,7 +14,7 @@ use skua_protocol::{Command, ResponseCode};
 
 use crate::RemotingMetrics;
 
-/// Called exactly once, whether the job runs or is refused.
+/// Called once, whether the job runs or is refused. It is only dropped if its connection ends.
 pub(crate) type Job = Box<dyn FnOnce(JobAdmission) + Send>;
 
 pub(crate) enum JobAdmission {
@@ -42,8 +42,14 @@ impl Overloaded {
     }
 }
 
+#[derive(Clone, Copy)]
+struct ThreadLimits {
+    all: u64,
+    per_client: u64,
+}
+
 pub(crate) struct BlockingPool {
-    threads_max: usize,
+    threads: ThreadLimits,
     waiting_max: usize,
     state: Mutex<BlockingPoolState>,
 }
@@ -114,21 +120,37 @@ impl BlockingPoolState {
         Some(job)
     }
 
+    fn may_start(&self, holder: &QuotaOwner, limits: ThreadLimits) -> bool {
+        let own = self.running.get(holder).copied().unwrap_or(0);
+        own < limits.per_client && may_take(limits.all, self.threads, own)
+    }
+
+    /// Removes the waiting jobs of a connection of this client.
+    fn remove(&mut self, connection: ConnectionId, holder: &QuotaOwner) -> Option<VecDeque<Job>> {
+        let lanes = self.clients.get_mut(holder)?;
+        let jobs = lanes.jobs.remove(&connection)?;
+        lanes.turns.retain(|other| *other != connection);
+        lanes.waiting -= jobs.len();
+        self.waiting -= jobs.len();
+        if lanes.waiting == 0 {
+            self.clients.remove(holder);
+            self.turns.retain(|other| other != holder);
+        }
+        Some(jobs)
+    }
+
     /// Removes and returns the next job that may start.
-    fn next(&mut self, threads_max: usize) -> Option<(QuotaOwner, Job)> {
-        if self.threads >= threads_max as u64 {
+    fn next(&mut self, limits: ThreadLimits) -> Option<(QuotaOwner, Job)> {
+        if self.threads >= limits.all {
             return None;
         }
         // Only clients with running jobs are skipped, so the search is short.
-        let at = self.turns.iter().position(|holder| {
-            #[cfg(test)]
-            {
-                self.visits += 1;
-            }
-            let own = self.running.get(holder).copied().unwrap_or(0);
-            may_take(threads_max as u64, self.threads, own)
-        })?;
-        let holder = self.turns.remove(at)?;
+        let at = self.turns.iter().position(|holder| self.may_start(holder, limits));
+        #[cfg(test)]
+        {
+            self.visits += at.map_or(self.turns.len(), |at| at + 1);
+        }
+        let holder = self.turns.remove(at?)?;
         let job = self.pop(&holder)?;
         if self.clients.contains_key(&holder) {
             self.turns.push_back(holder.clone());
@@ -172,7 +194,16 @@ impl BlockingPoolState {
 
 impl BlockingPool {
     pub(crate) fn new(threads_max: usize, waiting_max: usize) -> Arc<Self> {
-        Arc::new(Self { threads_max: threads_max.max(1), waiting_max, state: Mutex::default() })
+        let all = threads_max.max(1) as u64;
+        let threads = ThreadLimits { all, per_client: all };
+        Arc::new(Self { threads, waiting_max, state: Mutex::default() })
+    }
+
+    /// The pool for [reports](crate::in_flight::ResponseContext::is_report). It has few threads, because
+    /// each may need as much memory as a table before its answer is counted.
+    pub(crate) fn for_reports(waiting_max: usize) -> Arc<Self> {
+        let threads = ThreadLimits { all: 4, per_client: 2 };
+        Arc::new(Self { threads, waiting_max, state: Mutex::default() })
     }
 
     /// Runs `job` on a pool thread as soon as one is free. If too many jobs wait, refuses `job`, or
@@ -181,7 +212,7 @@ impl BlockingPool {
         let mut refused = Vec::new();
         let mut state = self.lock();
         let (waiting, limit) = (state.waiting, self.waiting_max);
-        let is_full = waiting >= limit && state.threads >= self.threads_max as u64;
+        let is_full = waiting >= limit && !state.may_start(&holder, self.threads);
         if is_full {
             refused = state.make_room(&holder, limit);
         }
@@ -190,7 +221,7 @@ impl BlockingPool {
         } else {
             state.push(connection, holder, job);
         }
-        let next = state.next(self.threads_max);
+        let next = state.next(self.threads);
         drop(state);
         for job in refused {
             job(JobAdmission::Refused(Overloaded { waiting, limit }));
@@ -201,12 +232,19 @@ impl BlockingPool {
         }
     }
 
+    /// Drops the waiting jobs of a connection that has ended, because nothing counts their memory now.
+    pub(crate) fn cancel(&self, connection: ConnectionId, holder: &QuotaOwner) {
+        let jobs = self.lock().remove(connection, holder);
+        // The jobs may own much, so they are dropped without the lock.
+        drop(jobs);
+    }
+
     fn work(&self, mut holder: QuotaOwner, mut job: Job) {
         loop {
             job(JobAdmission::Runs);
             let mut state = self.lock();
             state.ended(&holder);
-            match state.next(self.threads_max) {
+            match state.next(self.threads) {
                 Some(next) => (holder, job) = next,
                 None => return,
             }

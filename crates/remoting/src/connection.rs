@@ -31,7 +31,7 @@ use crate::blocking::JobAdmission;
 use crate::connection_memory::TLS_CONNECTION_BYTES;
 use crate::in_flight::{
     BlockingJob, FinishedRequest, InFlightRequest, InFlightRequests, PendingResponse,
-    ResponseContext,
+    ResponseContext, repeats_much,
 };
 use crate::link::{ConnectionHandle, wall_clock};
 use crate::other_protocol::HandoffConnection;
@@ -109,6 +109,22 @@ struct DeferredRequest {
     ticket: ResponseContext,
     request: Command,
     prefetch: Option<oneshot::Receiver<JobAdmission>>,
+}
+
+/// Counts a job in the metrics while it waits for a thread.
+struct QueuedRequest(Arc<RemotingMetrics>);
+
+impl QueuedRequest {
+    fn new(metrics: &Arc<RemotingMetrics>) -> Self {
+        metrics.requests_queued_now.fetch_add(1, Relaxed);
+        Self(metrics.clone())
+    }
+}
+
+impl Drop for QueuedRequest {
+    fn drop(&mut self) {
+        self.0.requests_queued_now.fetch_sub(1, Relaxed);
+    }
 }
 
 /// The value of a name server's entry is a field of the header too, but nobody splits it.
@@ -423,6 +439,7 @@ impl Connection {
             }
             let mut ticket = ResponseContext::new(&command, bytes, now);
             let header_len = bytes - command.body.len();
+            ticket.has_long_answer = self.lacks_answer_room && repeats_much(&command, header_len);
             // A long poll must not keep the requests that came with it.
             if self.read.batch_len > bytes + SHARED_BYTES_MAX && ticket.needs_turn() {
                 (command, _) = command.without_frame();
@@ -436,7 +453,7 @@ impl Connection {
                 self.answer(&ticket, Command::error(ResponseCode::SystemBusy, why));
             } else {
                 let prefetch = self.start_prefetch(&command);
-                if prefetch.is_some() || ticket.needs_turn() && !self.has_turn(cx) {
+                if prefetch.is_some() || ticket.waits_for_turn() && !self.has_turn(cx) {
                     self.memory.hold(&ticket);
                     let deferred = DeferredRequest { ticket, request: command, prefetch };
                     self.resume(cx, Box::new(deferred), wall_now);
@@ -476,7 +493,7 @@ impl Connection {
             return self.answer(&next.ticket, overloaded.refusal(&self.shared().metrics));
         }
         next.prefetch.take_if(|_| prefetched.is_some_and(|it| it.is_ready()));
-        if next.prefetch.is_some() || next.ticket.needs_turn() && !self.has_turn(cx) {
+        if next.prefetch.is_some() || next.ticket.waits_for_turn() && !self.has_turn(cx) {
             self.deferred = Some(next);
         } else {
             self.memory.release(&next.ticket);
@@ -611,9 +628,11 @@ impl Connection {
             let answers = needs_turn.then(|| Arc::clone(&self.limits().pools.answers));
             let (done, result) = oneshot::channel();
             let metrics = Arc::clone(&self.shared().metrics);
-            metrics.requests_queued_now.fetch_add(1, Relaxed);
+            let queued = QueuedRequest::new(&metrics);
+            let request_lease = self.memory.share_lease(&self.registration, &ticket);
             let job = Box::new(move |turn: JobAdmission| {
-                metrics.requests_queued_now.fetch_sub(1, Relaxed);
+                drop(queued);
+                let _request_lease = request_lease;
                 let outcome = match turn {
                     // The pool has filled while the job waited. The job goes back for another turn.
                     JobAdmission::Runs
@@ -633,8 +652,9 @@ impl Connection {
                 // The receiver is gone if the connection has ended meanwhile.
                 let _ = done.send((outcome, lease));
             });
-            let link = self.link();
-            self.shared().blocking.submit(link.id(), link.holder(), job);
+            let (link, shared) = (self.link(), self.shared());
+            let pool = if ticket.is_report() { &shared.reports } else { &shared.blocking };
+            pool.submit(link.id(), link.holder(), job);
             self.blocking_started += 1;
             self.under_way.push(InFlightRequest {
                 ticket: Some(ticket),

@@ -7,12 +7,14 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use skua_protocol::command::Command;
 use skua_protocol::quota::QuotaPermit;
+use skua_protocol::record::BatchItems;
+use skua_protocol::request_code::{RequestEffect, ServerKind};
 use skua_protocol::service::{BoxFuture, ServiceOutcome};
 use skua_protocol::{RequestCode, ResponseCode};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::pool::MemoryLease;
+use crate::pool::{MemoryLease, SMALL_REQUEST_LEN_MAX};
 
 /// Requests of one connection. An empty set needs no memory until its first use, because many
 /// connections never wait for anything.
@@ -53,6 +55,22 @@ pub(crate) struct ResponseContext {
     pub permit: Option<Box<QuotaPermit>>,
     pub read_at: Instant,
     pub has_waited: bool,
+    /// See [`repeats_much`].
+    pub has_long_answer: bool,
+}
+
+/// Whether the answer to a send may be long, because it has an id for each message, and can repeat
+/// properties.
+pub(crate) fn repeats_much(request: &Command, header_len: usize) -> bool {
+    const MESSAGE_ID_LEN: usize = 32;
+    let is_batch = request.code == RequestCode::SendBatchMessage as i32
+        || ["m", "batch"]
+            .iter()
+            .filter_map(|name| request.fields.get(name))
+            .any(|it| it != "false");
+    header_len > SMALL_REQUEST_LEN_MAX
+        || is_batch
+            && BatchItems::new(&request.body).nth(SMALL_REQUEST_LEN_MAX / MESSAGE_ID_LEN).is_some()
 }
 
 impl ResponseContext {
@@ -60,7 +78,23 @@ impl ResponseContext {
         let Command { code, opaque, .. } = *request;
         let one_way = request.is_one_way();
         let field_count = request.fields.len();
-        Self { code, opaque, one_way, bytes, field_count, permit: None, read_at, has_waited: false }
+        let (permit, has_waited, has_long_answer) = (None, false, false);
+        Self {
+            code,
+            opaque,
+            one_way,
+            bytes,
+            field_count,
+            permit,
+            read_at,
+            has_waited,
+            has_long_answer,
+        }
+    }
+
+    /// True if the request is served only when the pool of answers has room for its sender.
+    pub(crate) fn waits_for_turn(&self) -> bool {
+        self.needs_turn() || self.has_long_answer && !self.one_way
     }
 
     /// True if the request hides messages from other consumers, also if nobody reads its answer.
@@ -68,6 +102,39 @@ impl ResponseContext {
         [RequestCode::PopMessage, RequestCode::PopLiteMessage]
             .iter()
             .any(|pop| *pop as i32 == self.code)
+    }
+
+    /// True for the reads of a broker whose answers may grow with its tables. That is the default, so the
+    /// list has the reads that are short, or that have a limit of bytes.
+    pub(crate) fn is_report(&self) -> bool {
+        use RequestCode as Code;
+        RequestCode::from_i32(self.code).is_some_and(|code| {
+            let is_bounded = matches!(
+                code,
+                Code::PullMessage
+                    | Code::LitePullMessage
+                    | Code::PeekMessage
+                    | Code::Notification
+                    | Code::PollingInfo
+                    | Code::CheckReceipt
+                    | Code::QueryConsumerOffset
+                    | Code::GetMaxOffset
+                    | Code::GetMinOffset
+                    | Code::SearchOffsetByTimestamp
+                    | Code::GetEarliestMsgStoreTime
+                    | Code::QueryMessage
+                    | Code::ViewMessageById
+                    | Code::GetTopicConfig
+                    | Code::GetSubscriptionGroupConfig
+                    | Code::GetBrokerRuntimeInfo
+                    | Code::ReadLog
+                    | Code::ReadCompactedFile
+                    | Code::Vouch
+            );
+            code.server() == ServerKind::Broker
+                && code.effect() == RequestEffect::Reads
+                && !is_bounded
+        })
     }
 
     /// False for the frequent requests whose answers are always short. They pass while others wait

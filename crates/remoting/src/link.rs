@@ -16,8 +16,9 @@ use futures_util::task::AtomicWaker;
 use skua_protocol::Millis;
 use skua_protocol::command::Command;
 use skua_protocol::pushes::{EvictableConnection, Outbox};
-use skua_protocol::quota::QuotaOwner;
+use skua_protocol::quota::{QuotaOwner, QuotaPermit};
 use skua_protocol::service::{BoxFuture, ConnectionId, Peer, PeerError};
+use skua_protocol::shrink::Shrink;
 use skua_protocol::sync::lock;
 use skua_protocol::unclaimed::Unclaimed;
 use tokio::sync::oneshot;
@@ -71,6 +72,7 @@ struct PendingCall {
     timeout_ms: u64,
     /// [`ConnectionState::answers`] when the call began.
     answers: u64,
+    _permit: Option<QuotaPermit>,
 }
 
 /// A call that waits for its answer.
@@ -122,6 +124,7 @@ impl ConnectionHandle {
         mut request: Command,
         timeout_ms: u64,
     ) -> Result<PendingCallGuard, PeerError> {
+        let _permit = self.outbox.as_ref().map(|it| it.begin_call(self.holder())).transpose()?;
         let (answer, waiting) = oneshot::channel();
         let due = Instant::now() + Duration::from_millis(timeout_ms);
         let (calls_max, bytes_max) = (self.calls_max, self.outgoing_bytes_max);
@@ -136,9 +139,8 @@ impl ConnectionHandle {
             let opaque = state.free_opaque();
             request.opaque = opaque;
             let was_idle = state.push(request, bytes, bytes_max)?;
-            state
-                .calls
-                .insert(opaque, PendingCall { answer, due, timeout_ms, answers: state.answers });
+            let answers = state.answers;
+            state.calls.insert(opaque, PendingCall { answer, due, timeout_ms, answers, _permit });
             let sooner = state.calls_due.is_none_or(|earliest| due < earliest);
             if sooner {
                 state.calls_due = Some(due);
@@ -248,6 +250,7 @@ impl ConnectionHandle {
         let mut state = self.lock();
         (state.answers, state.silent_since) = (state.answers + 1, None);
         let call = state.calls.remove(&opaque);
+        state.calls.shrink_if_sparse();
         drop(state);
         call.is_some_and(|call| call.answer.send(Ok(response)).is_ok())
     }
@@ -257,6 +260,7 @@ impl ConnectionHandle {
         let mut expired = Vec::new();
         let mut state = self.lock();
         expired.extend(state.calls.extract_if(|_, call| call.due <= now).map(|(_, call)| call));
+        state.calls.shrink_if_sparse();
         let unheard = expired.iter().filter(|call| call.answers == state.answers);
         let began = unheard.map(|call| call.due - Duration::from_millis(call.timeout_ms));
         state.silent_since = began.chain(state.silent_since).min();

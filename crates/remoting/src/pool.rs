@@ -251,7 +251,9 @@ impl MemoryPool {
     fn has_headroom(&self, holder: &QuotaOwner) -> bool {
         lock(&self.largest).as_ref().filter(|largest| *largest != holder).is_some_and(|largest| {
             let (all, most) = self.holders.taken_and_own(largest);
-            all - most <= self.headroom.min(most)
+            // A new connection counts for its address until a signature shows its user. So the largest
+            // client can get headroom too, again and again, and only a wait closes its slow connections.
+            all - most <= self.headroom.min(most) && most <= 2 * self.limit
         })
     }
 

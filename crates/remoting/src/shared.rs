@@ -41,6 +41,7 @@ pub(crate) struct TransportState {
     /// Unfinished TLS handshakes.
     pub handshakes: AtomicUsize,
     pub blocking: Arc<BlockingPool>,
+    pub reports: Arc<BlockingPool>,
     stage: AtomicU8,
     links: Mutex<HashMap<ConnectionId, Arc<ConnectionHandle>>>,
     all_gone: Notify,
@@ -85,6 +86,7 @@ impl TransportState {
     ) -> Self {
         Self {
             blocking: BlockingPool::new(limits.blocking_threads_max, limits.blocking_waiting_max),
+            reports: BlockingPool::for_reports(limits.blocking_waiting_max),
             service,
             limits,
             metrics: Arc::default(),

@@ -3,6 +3,7 @@
 use std::io;
 
 use skua_protocol::frame::FrameError;
+use skua_protocol::quota::QuotaOwner;
 use skua_protocol::refusals::{ClientOperation, ConnectionFault, RefusedRequest};
 
 use super::{Connection, LocalCounters};
@@ -73,6 +74,14 @@ impl Connection {
         self.set_paused(false);
         self.show_buffered(0);
         self.shared().end_handshake(self.link());
+        if self.blocking_started > 0 || self.deferred.is_some() {
+            // Jobs count for the address until a signature has shown the user.
+            for holder in [self.peer.holder(), QuotaOwner::at(self.peer.remote_addr().ip())] {
+                for pool in [&self.shared().blocking, &self.shared().reports] {
+                    pool.cancel(self.peer.id(), &holder);
+                }
+            }
+        }
         let metrics = self.metrics();
         let client = self.peer.remote_addr();
         match end {

@@ -1,9 +1,11 @@
 //! The part of the [`MemoryPools`] that one connection holds.
 
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 
 use skua_protocol::Command;
 use skua_protocol::quota::keeping;
+use skua_protocol::sync::lock;
 use skua_protocol::unclaimed::Unclaimed;
 use tokio::time::Instant;
 
@@ -38,10 +40,13 @@ pub(super) struct ConnectionMemory {
     moved: u64,
 }
 
+pub(super) type SharedLease = Arc<Mutex<MemoryLease>>;
+
 struct MemoryLeases {
     /// The reservation for the frame that is being read.
     frame: MemoryLease,
-    long_requests: MemoryLease,
+    /// Jobs share it, because they keep their requests after the end of the connection.
+    long_requests: SharedLease,
     short_requests: MemoryLease,
     answers: MemoryLease,
     turn: MemoryLease,
@@ -53,7 +58,7 @@ impl MemoryLeases {
     fn new(pools: &MemoryPools) -> Box<Self> {
         Box::new(Self {
             frame: pools.long_requests.lease(),
-            long_requests: pools.long_requests.lease(),
+            long_requests: Arc::new(Mutex::new(pools.long_requests.lease())),
             short_requests: pools.short_requests.lease(),
             answers: pools.answers.lease(),
             turn: pools.answers.lease(),
@@ -128,7 +133,7 @@ impl ConnectionMemory {
     /// Ends the reservation of a frame that was served.
     pub(crate) fn frame_served(&mut self) {
         if let Some(leases) = self.leases.as_mut().filter(|leases| leases.frame.bytes() > 0) {
-            leases.long_requests.set(self.long_bytes);
+            lock(&leases.long_requests).set(self.long_bytes);
             leases.frame.set(0);
         }
     }
@@ -178,6 +183,15 @@ impl ConnectionMemory {
         }
     }
 
+    /// Lets a long request count until the result is dropped, also if the connection ends before that.
+    pub(crate) fn share_lease(
+        &mut self,
+        of: &ConnectionRegistration,
+        ticket: &ResponseContext,
+    ) -> Option<SharedLease> {
+        is_long(ticket).then(|| self.leases(&of.shared.limits.pools).long_requests.clone())
+    }
+
     pub(crate) fn release(&mut self, ticket: &ResponseContext) {
         match ticket.bytes as u64 {
             bytes if is_long(ticket) => {
@@ -205,7 +219,7 @@ impl ConnectionMemory {
         let leases = self.leases.get_or_insert_with(|| MemoryLeases::new(pools));
         let frame = leases.frame.bytes();
         let unreserved = if frame > 0 { 0 } else { held.read };
-        leases.long_requests.set_for(self.long_bytes, holder);
+        lock(&leases.long_requests).set_for(self.long_bytes, holder);
         leases.short_requests.set_for(self.short_bytes + unreserved, holder);
         leases.answers.set_for(held.queued, holder);
         if !(self.wants_turn && leases.turn.is_waiting()) {
