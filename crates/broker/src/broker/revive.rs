@@ -54,8 +54,8 @@ const RETRY_DELAY_MS: i64 = 1000;
 const OUTAGE_GRACE_MS: i64 = 3000;
 /// Maximum number of check points of each revive queue in one round.
 const CHECK_POINTS_PER_STEP: usize = 32;
-/// Maximum number of reads of each revive queue in one step of the recovery.
-const RECOVERY_READS_MAX: usize = 8;
+/// Maximum number of reads of each revive queue in one step, because other timed work waits for it.
+const READS_PER_STEP: usize = 8;
 /// An old check point is written again if more than this many entries follow it, and more than
 /// [`REWRITE_THRESHOLD_PER_PENDING`] for each pending check point. So a start need not read many more
 /// entries.
@@ -169,7 +169,7 @@ impl PopReviver<'_> {
             let note = |stored: &Option<StoredReviveEntry>| {
                 resume.iter_mut().for_each(|resume| resume.note(stored.as_ref()));
             };
-            has_all &= self.read_into(&mut lock(revival), queue as i32, RECOVERY_READS_MAX, note);
+            has_all &= self.read_into(&mut lock(revival), queue as i32, READS_PER_STEP, note);
         }
         if !has_all {
             return false;
@@ -403,34 +403,45 @@ impl PopReviver<'_> {
         self.pop.read_at.clear();
         // An acknowledgement counts if it was stored before the message was due.
         let (end, time) = barrier.unwrap_or((self.store.appended(), now));
-        let readable = self.store.dispatched() >= end;
-        for queue in 0..self.pop.revivals.len() as i32 {
-            self.read_entries(queue);
+        let (mut readable, mut has_all) = (self.store.dispatched() >= end, true);
+        for (queue, revival) in (0..).zip(&self.pop.revivals) {
+            let mut revival = lock(revival);
+            if !self.read_into(&mut revival, queue, READS_PER_STEP, |_| {}) {
+                has_all = false;
+                readable &= revival.read_until >= end;
+            }
         }
         if due {
             self.commit_settled(now);
         }
         let mut next = None;
-        if self.pop.revivals.iter().any(|revival| lock(revival).is_unreadable) {
+        if !has_all {
+            self.pop.read_at.clear();
+            self.pop.read_at.set(now);
+            next = Some(now);
+        } else if self.pop.revivals.iter().any(|revival| lock(revival).is_unreadable) {
             // No further entry may arrive that would cause the next read.
             let at = now.plus(READ_DELAY_MS);
             self.pop.read_at.set(at);
             next = Some(at);
         }
-        if due && !readable {
+        // A check point of this step may be due, and its acknowledgement may come in the next step.
+        if !readable && (due || !has_all) {
             *lock(&self.pop.barrier) = Some((end, time));
-            next = Some(now.plus(DISPATCH_POLL_INTERVAL_MS));
+            next = earlier(next, Some(now.plus(DISPATCH_POLL_INTERVAL_MS)));
         } else {
             // A deletion must find every retry topic that has messages of its topic.
             let Some(deletion) = try_lock(self.running_deletion) else {
                 self.count_pending();
-                return Some(now.plus(READ_DELAY_MS));
+                return earlier(next, Some(now.plus(READ_DELAY_MS)));
             };
             *lock(&self.pop.barrier) = None;
             for queue in 0..self.pop.revivals.len() as i32 {
                 next = earlier(next, self.revive_due(queue, time.min(now), since, &deletion, now));
-                self.shorten(queue, now);
-                lock(&self.pop.revivals[queue as usize]).forget_early_acks(now);
+                if has_all {
+                    self.shorten(queue, now);
+                    lock(&self.pop.revivals[queue as usize]).forget_early_acks(now);
+                }
             }
             next = earlier(next, self.next_due_pop());
         }
@@ -482,6 +493,7 @@ impl PopReviver<'_> {
                             self.stats.count_pop_entry(entry, |stats| &stats.pop_entries_read);
                         }
                         revival.note(record.queue_offset(), stored);
+                        revival.read_until = PhysicalOffset(record.physical_offset() as u64);
                     }
                 }
                 ReadStatus::OffsetTooSmall

@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
-use skua_protocol::Millis;
 use skua_protocol::quota::may_take;
+use skua_protocol::{Millis, PhysicalOffset};
 
 use super::INVISIBLE_MS_MAX;
 use super::receipt::ReceiptHandle;
@@ -86,6 +86,63 @@ struct EarlyAck {
     invisible_time: i64,
     /// After this time the check point does not arrive any more.
     until: Millis,
+}
+
+/// The acknowledgements that wait for their check points. Clients can invent them, so no change visits
+/// all of them.
+#[derive(Default)]
+struct EarlyAcks {
+    /// By their offsets in the revive queue.
+    all: BTreeMap<i64, EarlyAck>,
+    /// These offsets, by the name of the check point and by the acknowledged messages.
+    by_key: HashMap<CheckPointKey, BTreeMap<Vec<i64>, i64>>,
+    by_end: BTreeSet<(Millis, i64)>,
+    groups: HashMap<Arc<str>, u64>,
+}
+
+impl EarlyAcks {
+    /// When few of `most` entries are left, it ignores those of the groups with the most. Their messages
+    /// are delivered again.
+    fn insert(&mut self, revive_offset: i64, early: EarlyAck, most: u64) {
+        // The queue may have been cut. Or the same acknowledgement was written again, so that older
+        // entries can be deleted.
+        let before = self.by_key.get(&early.key).and_then(|it| it.get(&early.offsets)).copied();
+        for old in before.into_iter().chain([revive_offset]) {
+            self.remove(old);
+        }
+        let of_group = self.groups.get(&early.key.group).copied().unwrap_or(0);
+        if !may_take(most, self.all.len() as u64, of_group) {
+            return;
+        }
+        self.groups.insert(early.key.group.clone(), of_group + 1);
+        let of_key = self.by_key.entry(early.key.clone()).or_default();
+        of_key.insert(early.offsets.clone(), revive_offset);
+        self.by_end.insert((early.until, revive_offset));
+        self.all.insert(revive_offset, early);
+    }
+
+    fn remove(&mut self, revive_offset: i64) -> Option<EarlyAck> {
+        let early = self.all.remove(&revive_offset)?;
+        self.by_end.remove(&(early.until, revive_offset));
+        if let Some(of_key) = self.by_key.get_mut(&early.key) {
+            of_key.remove(&early.offsets);
+            if of_key.is_empty() {
+                self.by_key.remove(&early.key);
+            }
+        }
+        if let Some(count) = self.groups.get_mut(&early.key.group) {
+            *count -= 1;
+            if *count == 0 {
+                self.groups.remove(&early.key.group);
+            }
+        }
+        Some(early)
+    }
+
+    /// Removes an acknowledgement of this check point.
+    fn pop(&mut self, key: &CheckPointKey) -> Option<EarlyAck> {
+        self.remove(*self.by_key.get(key)?.values().next()?)
+    }
 }
 
 /// Messages that are due.
@@ -177,6 +234,8 @@ pub(crate) struct ReviveQueueState {
     next: i64,
     /// The last read has failed there, so further entries may follow.
     pub is_unreadable: bool,
+    /// The physical offset of the last entry that was read.
+    pub read_until: PhysicalOffset,
     /// Pending check points, by their offsets in the revive queue.
     pending: BTreeMap<i64, PendingCheckPoint>,
     by_key: HashMap<CheckPointKey, i64>,
@@ -187,12 +246,8 @@ pub(crate) struct ReviveQueueState {
     in_flight: HashMap<PoppedQueue, usize>,
     /// The number of pending check points, by group.
     groups: HashMap<Arc<str>, usize>,
-    /// Acknowledgements that wait for their check point, by their offsets in the revive queue.
-    early: BTreeMap<i64, EarlyAck>,
-    /// The keys of `early`, by the names of their check points.
-    early_of: HashMap<CheckPointKey, Vec<i64>>,
-    /// The most entries of `early`. When few are left, those of the groups with the most are ignored, and
-    /// their messages are delivered again.
+    early: EarlyAcks,
+    /// The most entries of `early`.
     early_max: u64,
     names: HashSet<Arc<str>>,
     /// The number of names at which unused ones are removed.
@@ -226,7 +281,7 @@ impl ReviveQueueState {
     /// The first offset that the next start must read again.
     pub(crate) fn settled(&self) -> i64 {
         let pending = self.pending.first_key_value().map_or(self.next, |(&first, _)| first);
-        self.early.first_key_value().map_or(pending, |(&first, _)| first.min(pending))
+        self.early.all.first_key_value().map_or(pending, |(&first, _)| first.min(pending))
     }
 
     pub(crate) fn in_flight(&self, GroupQueue { topic, group, queue }: GroupQueue<&str>) -> usize {
@@ -332,8 +387,7 @@ impl ReviveQueueState {
         if let Some(old) = before.filter(is_same).and_then(|before| self.remove(before)) {
             pending.acked |= old.acked;
         }
-        for early in self.early_of.remove(&pending.key).unwrap_or_default() {
-            let Some(early) = self.early.remove(&early) else { continue };
+        while let Some(early) = self.early.pop(&pending.key) {
             let at = |offset: &i64| pending.offsets.iter().position(|o| o == offset);
             let bits = early.offsets.iter().filter_map(at).fold(0, |bits, at| bits | 1 << at);
             pending.acked |= bits;
@@ -383,44 +437,18 @@ impl ReviveQueueState {
         if ack.offsets().len() > CHECK_POINT_MESSAGES_MAX {
             return;
         }
-        let offsets = ack.offsets().to_vec();
-        // The same acknowledgement was written again, so that older entries can be deleted.
-        let before = self.early_of.get(&key).and_then(|of_key| {
-            let is_same = |at: &&i64| self.early.get(*at).is_some_and(|old| old.offsets == offsets);
-            of_key.iter().find(is_same).copied()
-        });
-        if let Some(before) = before {
-            self.remove_early_ack(before);
-        }
-        let taken = self.early.len() as u64;
-        let of_group = || self.early.values().filter(|early| early.key.group == key.group).count();
-        if !may_take(self.early_max, taken, taken)
-            && !may_take(self.early_max, taken, of_group() as u64)
-        {
-            return;
-        }
         // Clients choose both times. Java's timer has no check point for longer.
         let invisible_time = invisible_time.min(INVISIBLE_MS_MAX);
         let until = Millis(ack.pop_time).plus(invisible_time).plus(TIMER_LAG_MS_MAX);
-        self.early_of.entry(key.clone()).or_default().push(revive_offset);
-        self.early.insert(revive_offset, EarlyAck { key, offsets, invisible_time, until });
-    }
-
-    fn remove_early_ack(&mut self, revive_offset: i64) {
-        let Some(early) = self.early.remove(&revive_offset) else { return };
-        if let Some(of_key) = self.early_of.get_mut(&early.key) {
-            of_key.retain(|at| *at != revive_offset);
-            if of_key.is_empty() {
-                self.early_of.remove(&early.key);
-            }
-        }
+        let early = EarlyAck { key, offsets: ack.offsets().to_vec(), invisible_time, until };
+        self.early.insert(revive_offset, early, self.early_max);
     }
 
     /// Removes acknowledgements whose check point will not arrive any more.
     pub(crate) fn forget_early_acks(&mut self, now: Millis) {
-        let is_late = |(&at, early): (&i64, &EarlyAck)| (early.until <= now).then_some(at);
-        let late: Vec<i64> = self.early.iter().filter_map(is_late).collect();
-        late.into_iter().for_each(|at| self.remove_early_ack(at));
+        while let Some(&(_, at)) = self.early.by_end.first().filter(|(until, _)| *until <= now) {
+            self.early.remove(at);
+        }
     }
 
     /// Marks one message of a check point as done.
@@ -522,7 +550,7 @@ impl ReviveQueueState {
 
     /// The number of entries that the next start needs.
     pub(crate) fn needed(&self) -> usize {
-        self.pending.len() + self.early.len()
+        self.pending.len() + self.early.all.len()
     }
 
     /// The oldest entry that the next start needs, if more than `entries` entries follow it. If it
@@ -532,7 +560,7 @@ impl ReviveQueueState {
         if self.next - oldest <= entries {
             return None;
         }
-        if let Some(EarlyAck { key, offsets, invisible_time, .. }) = self.early.get(&oldest) {
+        if let Some(EarlyAck { key, offsets, invisible_time, .. }) = self.early.all.get(&oldest) {
             let (offsets, invisible_time) = (Some(offsets.clone()), Some(*invisible_time));
             return Some(ReviveEntry::Ack(Ack { offsets, invisible_time, ..key.ack() }));
         }
@@ -626,7 +654,7 @@ mod tests {
             let ack = Ack { pop_time: at, offsets, invisible_time, ..Ack::default() };
             let entry = StoredReviveEntry { entry: ReviveEntry::Ack(ack), from_timer: false };
             revival.note(at, Some(entry));
-            revival.early.len()
+            revival.early.all.len()
         };
         assert_eq!([note(0, 4096), note(1, 32)], [0, 1]);
         assert!((2..1000).all(|at| note(at, 1) <= 100));
