@@ -80,17 +80,18 @@ impl SuspendedRequest {
 }
 
 /// Counts the messages that dispatch has checked for a waiting request, and that do not match.
-/// All topics wait for
-/// dispatch, so a request with many misses is answered. Its client must send a new one.
+/// All topics wait for dispatch, so a request with many misses is answered. Its client must send a new one.
 #[derive(Default)]
 pub(crate) struct MissCounter(Cell<u16>);
 
 impl MissCounter {
     const MISSES_MAX: u16 = 256;
+    /// So many wake-ups in vain count as much as all misses.
+    pub(crate) const ATTEMPTS_MAX: u32 = 4;
 
     /// For a request that parks again, because it was woken `attempts` times and has found nothing.
     pub(crate) fn after(attempts: u32) -> Self {
-        let misses = attempts.saturating_mul(u32::from(Self::MISSES_MAX / 4));
+        let misses = attempts.saturating_mul(u32::from(Self::MISSES_MAX) / Self::ATTEMPTS_MAX);
         Self(Cell::new(u16::try_from(misses).unwrap_or(u16::MAX)))
     }
 }

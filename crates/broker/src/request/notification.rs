@@ -15,10 +15,10 @@ use skua_protocol::service::{Peer, ServiceOutcome};
 use skua_protocol::{Command, Millis, ResponseCode};
 use skua_store::{ExtraFilters, ReadLimits, ReadStatus};
 use skua_tiered::PendingRead;
+use tokio::sync::oneshot::Receiver;
 
 use super::bounds::{check_read, held_end_of, high_watermark_of, holds_lite_messages, min_of};
 use super::context::{HandlerOutcome, HandlerResult, RequestContext, check_kept};
-use super::fetching;
 use super::pop::{check_topic_and_group, has_messages, park_in, poll_deadline, retry_topics};
 use super::retries::RetryUser;
 use crate::broker::Broker;
@@ -29,7 +29,7 @@ use crate::filter::MessageFilter;
 use crate::group_queue::GroupQueue;
 use crate::held::HoldReason;
 use crate::lite::clients::BrokerView;
-use crate::long_poll::WakeReason;
+use crate::long_poll::{MissCounter, WakeReason};
 use crate::pop::record::is_retried_for;
 use crate::suspended::LITE_NOTIFICATION_QUEUE_ID;
 use crate::topic_table::Topic;
@@ -81,7 +81,10 @@ fn start(
     {
         return ServiceOutcome::Reply(waiting.answer(false, false));
     }
-    waiting.park(0)
+    match waiting.park(0) {
+        Some(woken) => ServiceOutcome::Later(Box::pin(waiting.wait(woken))),
+        None => ServiceOutcome::Reply(waiting.answer(false, true)),
+    }
 }
 
 /// A notification that waits for a message.
@@ -146,7 +149,8 @@ impl SuspendedNotification {
         answer.with_header(&NotificationResponse { has_msg, polling_full: Some(full) })
     }
 
-    fn park(self, attempts: u32) -> ServiceOutcome {
+    /// Returns `None` if too many requests wait.
+    fn park(&self, attempts: u32) -> Option<Receiver<WakeReason>> {
         let (waiting, group) = (&self.broker.waiting, &*self.header.consumer_group);
         let (polls, key) = match self.lite_client() {
             Some(client) => (
@@ -157,19 +161,23 @@ impl SuspendedNotification {
         };
         let wanted = (self.deadline, MessageFilter::All, attempts);
         let has_more = || self.has_messages();
-        let parked = park_in(&self.broker, polls, &self.peer, key, wanted, has_more);
-        let Some((_, woken)) = parked else {
-            return ServiceOutcome::Reply(self.answer(false, true));
-        };
-        ServiceOutcome::Later(Box::pin(async move {
+        Some(park_in(&self.broker, polls, &self.peer, key, wanted, has_more)?.1)
+    }
+
+    async fn wait(self, mut woken: Receiver<WakeReason>) -> Command {
+        let mut attempts = 0;
+        loop {
             let why = woken.await.unwrap_or(WakeReason::Closed);
             let found = self.has_messages();
             let now = self.broker.clock.monotonic(self.broker.clock.now());
-            if found || why != WakeReason::Arrival || self.deadline <= now {
+            attempts += 1;
+            let is_over = self.deadline <= now || attempts == MissCounter::ATTEMPTS_MAX;
+            if found || why != WakeReason::Arrival || is_over {
                 return self.answer(found, !found && why == WakeReason::Evicted);
             }
-            fetching::answer_of(self.park(attempts.saturating_add(1))).await
-        }))
+            let Some(again) = self.park(attempts) else { return self.answer(false, true) };
+            woken = again;
+        }
     }
 }
 
