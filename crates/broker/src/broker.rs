@@ -125,6 +125,10 @@ pub struct Broker {
     pub(crate) address_warnings: AddressWarnings,
     /// The bytes of the long polls that wait at the master for clients of this broker.
     pub(crate) forwarded_polls: FairQuota,
+    /// The bytes of the requests that collect answers from all members of a group.
+    pub(crate) collected_answers: FairQuota,
+    /// The bytes of the SQL filters that unanswered pulls and pops have brought.
+    pub(crate) request_filters: FairQuota,
     whole_registration: RegisterBodyCache,
 }
 
@@ -269,6 +273,8 @@ impl Broker {
             authorizer,
             address_warnings: AddressWarnings::default(),
             forwarded_polls: FairQuota::default(),
+            collected_answers: FairQuota::default(),
+            request_filters: FairQuota::default(),
             whole_registration: RegisterBodyCache::default(),
             settings: LiveSettings::new(settings, now),
         };

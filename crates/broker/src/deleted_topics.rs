@@ -121,7 +121,7 @@ impl DeletedTopics {
     /// Reads the table for a log that ends at `log_end`. Drops deletions after that end, because
     /// the log was truncated since, and new records may come in the place of the old ones.
     pub(crate) fn open(file: ConfigFile, log_end: PhysicalOffset) -> Result<Self, LoadError> {
-        let mut deletions = file.load(json::from_slice::<DeletionOffsets>)?.unwrap_or_default();
+        let mut deletions = file.load(json::from_trusted::<DeletionOffsets>)?.unwrap_or_default();
         let before = deletions.len();
         deletions.retain(|_, end| *end <= log_end.0);
         if deletions.len() < before

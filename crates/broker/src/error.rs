@@ -295,6 +295,35 @@ pub(crate) enum RequestError {
         flow = FLOW_CONTROL_REMARK
     )]
     ForwardedPollTooLong(i64),
+    #[error(
+        "[OVERLOAD]system busy, {flow}: the questions of {0} to the members of groups have used up \
+         their share of {1} bytes. Ask one client at a time, or give the broker more memory",
+        flow = FLOW_CONTROL_REMARK
+    )]
+    TooManyCollectedAnswers(skua_protocol::quota::QuotaOwner, u64),
+    #[error(
+        "the queues in this answer would need more than {0} bytes: ask for fewer topics or groups, or \
+         give the broker more memory"
+    )]
+    TooManyQueuesInAnswer(usize),
+    #[error(
+        "[OVERLOAD]system busy, {flow}: the SQL filters in the waiting requests of {user} have used up \
+         their share of {limit} bytes. Use shorter filters, or give the broker more memory",
+        flow = FLOW_CONTROL_REMARK
+    )]
+    TooManyRequestFilters { user: skua_protocol::quota::QuotaOwner, limit: u64 },
+    #[error(
+        "[OVERLOAD]system busy, {flow}: {names} deletions of {user} are not finished yet. Try again \
+         when they are",
+        flow = FLOW_CONTROL_REMARK
+    )]
+    TooManyDeletions { user: skua_protocol::quota::QuotaOwner, names: u64 },
+    #[error(
+        "[OVERLOAD]system busy, {flow}: the requests of {user} about lite subscriptions take too much \
+         time. Try again in {wait_ms} ms",
+        flow = FLOW_CONTROL_REMARK
+    )]
+    LiteRateLimited { user: skua_protocol::quota::QuotaOwner, wait_ms: i64 },
     /// RocketMQ does not have this limit.
     #[error("[OVERLOAD]system busy, {flow}: {0}", flow = FLOW_CONTROL_REMARK)]
     RateLimited(#[from] LimitExceeded),

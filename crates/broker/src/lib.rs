@@ -20,6 +20,7 @@ mod deleted_topics;
 mod error;
 mod escaped;
 mod expired_unread;
+mod fair_queue;
 mod files;
 mod filter;
 mod filter_misses;

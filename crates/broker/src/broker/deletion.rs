@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use skua_coverage::PastBug;
 use skua_protocol::body::FailedDeletions;
 use skua_protocol::names::{METADATA_TOPIC, RETRY_PREFIX};
+use skua_protocol::quota::{FairQuota, QuotaOwner, QuotaPermit};
 use skua_protocol::record::{NewRecord, Record};
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset, QueueId, json};
@@ -47,6 +48,9 @@ use crate::tables::MetadataTables;
 pub(crate) const DELETION_QUEUE_ID: QueueId = QueueId(1);
 /// The pause after a deletion has failed.
 const RETRY_DELAY_MS: i64 = 1_000;
+/// The most names in one request, and in the unfinished deletions of one user. Each of them waits for the
+/// disk, and the deletions of all users wait for each other.
+pub(crate) const DELETED_NAMES_MAX: usize = 1_000;
 
 /// The things that are deleted together.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -99,6 +103,8 @@ pub(crate) fn started_topics(record: &Record<'_>) -> BTreeSet<String> {
 #[derive(Default)]
 pub(crate) struct PendingDeletions {
     all: Mutex<BTreeMap<u64, PendingDeletion>>,
+    /// The names that each user has asked to delete, until that is done.
+    requested: FairQuota,
     /// Saves sends the lock.
     has_any: AtomicBool,
     /// Held during the work of a deletion.
@@ -115,11 +121,28 @@ struct PendingDeletion {
     not_before: Millis,
     /// The error of the last attempt.
     failure: Option<String>,
+    /// It outlives the request, because its sender may hang up.
+    permit: Option<QuotaPermit>,
 }
 
 impl PendingDeletions {
     fn any(&self, has: impl Fn(&DeletionBatch) -> bool) -> bool {
         self.has_any.load(Ordering::SeqCst) && lock(&self.all).values().any(|it| has(&it.deletion))
+    }
+
+    /// Counts a deletion for the user who asks for it. A user without other deletions is never refused.
+    pub(crate) fn admit(
+        &self,
+        user: QuotaOwner,
+        deletion: &DeletionBatch,
+    ) -> Result<QuotaPermit, RequestError> {
+        let permit = self.requested.take(user, deletion.names().count().max(1) as u64);
+        let (_, own) = self.requested.taken_and_own(permit.holder());
+        if own > permit.amount().max(DELETED_NAMES_MAX as u64) {
+            let (user, names) = (permit.holder().clone(), own - permit.amount());
+            return Err(RequestError::TooManyDeletions { user, names });
+        }
+        Ok(permit)
     }
 
     /// The deletions that have failed, and the last error.
@@ -225,16 +248,17 @@ impl ResourceDeleter<'_> {
     pub(crate) fn delete(
         &self,
         deletion: DeletionBatch,
+        permit: Option<QuotaPermit>,
         now: Millis,
     ) -> Result<Option<(AppendReceipt, Receiver<()>)>, RequestError> {
         if self.replica_set.has_elections {
-            return self.start(deletion, now).map(Some);
+            return self.start(deletion, permit, now).map(Some);
         }
         let _turn = lock(&self.deletions.turn);
         if self.role.is_slave() && self.tables.follows_java.load(Ordering::SeqCst) {
             return self.delete_here(&self.with_new_retry_topics(deletion), now).map(|()| None);
         }
-        let own = self.start(deletion, now)?.0.queue_offset.0;
+        let own = self.start(deletion, permit, now)?.0.queue_offset.0;
         while lock(&self.deletions.all).contains_key(&own) {
             self.finish_oldest(now)?;
         }
@@ -244,6 +268,7 @@ impl ResourceDeleter<'_> {
     fn start(
         &self,
         deletion: DeletionBatch,
+        permit: Option<QuotaPermit>,
         now: Millis,
     ) -> Result<(AppendReceipt, Receiver<()>), RequestError> {
         let logged = self.first_record(&deletion);
@@ -253,7 +278,7 @@ impl ResourceDeleter<'_> {
         let (done, receiver) = oneshot::channel();
         all.insert(
             receipt.queue_offset.0,
-            PendingDeletion { deletion, done: Some(done), ..PendingDeletion::default() },
+            PendingDeletion { deletion, done: Some(done), permit, ..PendingDeletion::default() },
         );
         Ok((receipt, receiver))
     }
@@ -383,7 +408,8 @@ impl ResourceDeleter<'_> {
     ) -> Result<(), RequestError> {
         let logged = DeletionRecord { done: at + 1, ..self.first_record(deletion) };
         let mut all = lock(&self.deletions.all);
-        all.entry(at).and_modify(|it| it.failure = Some(error.to_string()));
+        // A failed deletion delays nobody, so it must not block the further deletions of its user.
+        all.entry(at).and_modify(|it| (it.failure, it.permit) = (Some(error.to_string()), None));
         if all.values().all(|it| it.failure.is_some()) || PastBug::DeletionBlocksOthers.is_planted()
         {
             return Err(error);

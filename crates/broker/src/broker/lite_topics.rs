@@ -12,6 +12,7 @@ use super::deletion::{DeletionBatch, ResourceDeleter};
 use super::messages::MessageReader;
 use super::scheduler::MetadataScheduler;
 use crate::clock::{BrokerClock, earlier, is_due};
+use crate::error::RequestError;
 use crate::group_queue::GroupQueue;
 use crate::lite::clients::{
     BrokerView, ChangeContext, GroupAttributes, LiteClients, LiteEffect, LiteOptions,
@@ -80,6 +81,10 @@ impl BrokerView for LiteTopics<'_> {
         self.store.consumable_end(queue, QUEUE_ID).map_or(0, |max| max.0 as i64)
     }
 
+    fn is_loaded(&self, queue: &str) -> bool {
+        self.store.is_queue_loaded(queue, QUEUE_ID)
+    }
+
     fn committed(&self, group: &str, queue: &str) -> i64 {
         self.tables
             .offsets
@@ -131,6 +136,28 @@ impl LiteTopics<'_> {
             self.clock.wake_at(ScheduledTaskKind::Deliveries, due);
         }
         out
+    }
+
+    /// Like [`with_lite`](Self::with_lite), for a request whose work grows with the subscriptions.
+    ///
+    /// # Errors
+    /// If the requests of `user` have held the lock for too long.
+    pub(crate) fn with_lite_for<T>(
+        &self,
+        user: &QuotaOwner,
+        now: Millis,
+        change: impl FnOnce(&mut LiteClients, &mut ChangeContext<'_>) -> T,
+    ) -> Result<T, RequestError> {
+        let time = || self.clock.monotonic(self.clock.catch_up());
+        self.with_lite(now, |clients, at| {
+            let (mut limiter, begun) = (lock(&self.lite.lock_time), time());
+            if let Some(wait_ms) = limiter.wait_ms(user, begun) {
+                return Err(RequestError::LiteRateLimited { user: user.clone(), wait_ms });
+            }
+            let out = change(clients, at);
+            limiter.record(user, begun, time());
+            Ok(out)
+        })
     }
 
     /// Also returns when the clients need timed work.
@@ -272,7 +299,7 @@ impl LiteTopics<'_> {
         for some in expired.chunks(EXPIRED_TOPICS_PER_RECORD_MAX) {
             let expired = some.iter().cloned().collect();
             let batch = DeletionBatch { expired, ..DeletionBatch::default() };
-            if let Err(error) = deleter.delete(batch, now) {
+            if let Err(error) = deleter.delete(batch, None, now) {
                 skua_coverage::warn!(%error, "expired lite topics are not deleted");
             }
         }

@@ -132,6 +132,10 @@ impl RequestError {
             | E::TooManySuspended { .. }
             | E::TooManyForwardedPolls(_)
             | E::ForwardedPollTooLong(_)
+            | E::TooManyCollectedAnswers(..)
+            | E::TooManyDeletions { .. }
+            | E::TooManyRequestFilters { .. }
+            | E::LiteRateLimited { .. }
             | E::TooManyCheckPoints { .. }
             | E::TooManyTransactions(_)
             | E::ColdData
@@ -197,6 +201,7 @@ impl RequestError {
             | E::TransactionWork(_)
             | E::UsersTooLong { .. }
             | E::Settings(_)
+            | E::TooManyQueuesInAnswer(_)
             | E::Other(_) => ResponseCode::SystemError,
         }
     }

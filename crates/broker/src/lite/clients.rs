@@ -11,14 +11,15 @@
 
 mod events;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use skua_protocol::Millis;
 use skua_protocol::quota::{FairQuota, QuotaOwner, QuotaPermit};
 use skua_protocol::service::Peer;
 
-use events::{DispatchTarget, LiteEventQueue};
+use crate::fair_queue::FairQueue;
+use events::{DeferredTask, DispatchTarget, LiteEventQueue, RoundState};
 
 type Name = Arc<str>;
 
@@ -60,6 +61,8 @@ pub(crate) trait BrokerView {
     fn group(&self, group: &str) -> GroupAttributes;
     /// 0 if the light queue has no messages.
     fn max_offset(&self, queue: &str) -> i64;
+    /// False if [`max_offset`](Self::max_offset) would read the disk. That call loads a queue that exists.
+    fn is_loaded(&self, queue: &str) -> bool;
     /// -1 if there is no committed offset.
     fn committed(&self, group: &str, queue: &str) -> i64;
     /// The light queues of a parent's lite topics.
@@ -116,12 +119,16 @@ pub(crate) struct Subscriber<'a> {
     pub holder: &'a QuotaOwner,
 }
 
+/// Counts a client for its user. Each entry about the client has a clone, because some of them outlive
+/// its subscription.
+type ClientPermit = Arc<QuotaPermit>;
+
 pub(crate) struct Subscription {
     queues: BTreeSet<Name>,
     updated: Millis,
     /// Counts `queues` for the user who has made the subscription.
     slots: QuotaPermit,
-    _client: QuotaPermit,
+    client: ClientPermit,
 }
 
 impl Subscription {
@@ -154,16 +161,15 @@ pub(crate) struct LiteClients {
     events: BTreeMap<LiteClientKey, LiteEventQueue>,
     /// The events of each user. They have the limit of the pairs, because a wildcard is only one pair.
     queued_events: FairQuota,
-    unresponsive: HashMap<LiteClientKey, Millis>,
+    unresponsive: BTreeMap<LiteClientKey, (Millis, ClientPermit)>,
     /// Planned checks of all lite topics of a client or of a wildcard group.
     rounds: BTreeSet<(Millis, DispatchTarget)>,
-    /// The time of each of these rounds.
-    scheduled: BTreeMap<DispatchTarget, Millis>,
-    /// Lite topics with many subscribers that wait for their events, the oldest first. Each has the group
-    /// that needs an event, or `None` for all groups.
-    deferred: VecDeque<(Name, Option<Name>)>,
-    is_deferred: HashSet<(Name, Option<Name>)>,
-    /// Rounds and deferred lite topics wait until then, so that other threads get the lock.
+    /// These rounds, and those in `deferred`.
+    scheduled: BTreeMap<DispatchTarget, RoundState>,
+    /// The work that is due, by parent topic. A lite topic has the only group that needs its event, or
+    /// `None` for all groups.
+    deferred: FairQueue<Name, DeferredTask, Option<Name>>,
+    /// Deferred work waits until then, so that other threads get the lock.
     paused_until: Millis,
     turn: usize,
     scan_at: Option<Millis>,
@@ -245,14 +251,14 @@ impl LiteClients {
             queues: BTreeSet::new(),
             updated: at.now,
             slots: self.slots.take(holder.clone(), 0),
-            _client: self.clients.take(holder.clone(), 1),
+            client: Arc::new(self.clients.take(holder.clone(), 1)),
         };
         let subscription = self.subscriptions.entry(of.clone()).or_insert_with(new);
         subscription.updated = at.now;
         subscription
     }
 
-    /// Adds light queues to a client's subscription.
+    /// Adds light queues to a client's subscription. Those that exist must be loaded.
     pub(crate) fn add(
         &mut self,
         of: Subscriber<'_>,
@@ -304,7 +310,7 @@ impl LiteClients {
     }
 
     /// Replaces a client's subscription. A client of a wildcard group subscribes to all lite
-    /// topics.
+    /// topics. The queues that exist must be loaded.
     pub(crate) fn replace(
         &mut self,
         of: Subscriber<'_>,
@@ -346,20 +352,24 @@ impl LiteClients {
         }
     }
 
-    /// Each entry leaves `members` here, so that its wildcard leaves with it.
+    /// Each entry leaves `members` here, so that its wildcard and the round for that leave with it.
     fn take_members(&mut self, queue: &str) -> BTreeSet<LiteClientKey> {
         if let Some((parent, group)) = queue.rsplit_once(WILDCARD_SEPARATOR)
             && let Some(groups) = self.wildcards.get_mut(parent)
             && groups.remove(group)
-            && groups.is_empty()
         {
-            self.wildcards.remove(parent);
+            if groups.is_empty() {
+                self.wildcards.remove(parent);
+            }
+            self.unschedule(&DispatchTarget::Wildcard { group: group.into() });
         }
         self.members.remove(queue).unwrap_or_default()
     }
 
     /// Removes a deleted light queue.
     pub(crate) fn forget(&mut self, queue: &str) {
+        let parent = super::parent_of(queue).unwrap_or_default();
+        self.deferred.remove(&parent.into(), &DeferredTask::Event(queue.into()));
         for member in self.take_members(queue) {
             self.pairs -= 1;
             if let Some(subscription) = self.subscriptions.get_mut(&member) {
@@ -382,7 +392,7 @@ impl LiteClients {
         self.pairs += 1;
         if at.broker.group(&group).wildcard {
             self.schedule(DispatchTarget::Wildcard { group }, WILDCARD_INITIAL_DELAY_MS, at.now);
-        } else if at.broker.max_offset(queue) > 0 {
+        } else if at.broker.is_loaded(queue) && at.broker.max_offset(queue) > 0 {
             self.dispatch(Some(&group), queue, None, at);
         } else {
             at.effects.push(LiteEffect::Begin { group, queue: queue.clone(), by: by.clone() });

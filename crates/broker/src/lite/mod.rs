@@ -5,6 +5,7 @@
 //! visible again.
 
 pub(crate) mod clients;
+mod lock_time;
 
 use std::collections::HashMap;
 use std::sync::Mutex;
@@ -88,6 +89,7 @@ pub(crate) fn is_wildcard(group: &SubscriptionGroupConfig) -> bool {
 /// The state of lite topics. Only offsets are saved.
 pub(crate) struct LiteTopicState {
     pub clients: Mutex<LiteClients>,
+    pub lock_time: Mutex<lock_time::LockTimeLimiter>,
     /// Some client subscribes to a lite topic.
     pub in_use: AtomicBool,
     pub orders: ConsumerOrderInfos,
@@ -100,6 +102,7 @@ impl LiteTopicState {
     pub(crate) fn new(now: Millis) -> Self {
         Self {
             clients: Mutex::default(),
+            lock_time: Mutex::default(),
             in_use: AtomicBool::new(false),
             orders: ConsumerOrderInfos::in_memory(),
             expiry_due: AtomicI64::new(now.0),

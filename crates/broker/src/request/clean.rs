@@ -46,11 +46,7 @@ pub(crate) fn unused_topics(call: &RequestContext<'_>, _: Command) -> HandlerOut
             && (is_master || !may_be_new(topic))
     });
     if is_master && !topics.is_empty() {
-        return deletion::serve(
-            broker,
-            DeletionBatch { topics, ..DeletionBatch::default() },
-            call.now,
-        );
+        return deletion::serve(call, DeletionBatch { topics, ..DeletionBatch::default() });
     }
     for topic in topics {
         tracing::info!(topic, "queues of an unused topic are deleted by request");

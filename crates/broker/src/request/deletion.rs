@@ -1,23 +1,18 @@
 //! The answer to a request that deletes topics or groups.
 
-use std::sync::Arc;
-
 use skua_protocol::service::ServiceOutcome;
-use skua_protocol::{Command, Millis, json};
+use skua_protocol::{Command, json};
 
-use super::context::{HandlerResult, RequestContext};
-use crate::broker::Broker;
+use super::context::{HandlerOutcome, HandlerResult, RequestContext};
 use crate::broker::deletion::DeletionBatch;
 use crate::broker::metadata_log::COMMIT_TIMEOUT_MS;
 use crate::error::RequestError;
 
 /// Deletes, and answers the request for that. May wait for the disk.
-pub(super) fn serve(
-    broker: &Arc<Broker>,
-    deletion: DeletionBatch,
-    now: Millis,
-) -> Result<ServiceOutcome, RequestError> {
-    let Some((receipt, done)) = broker.deleter().delete(deletion, now)? else {
+pub(super) fn serve(call: &RequestContext<'_>, deletion: DeletionBatch) -> HandlerOutcome {
+    let RequestContext { broker, peer, now, .. } = *call;
+    let permit = broker.deletions.admit(peer.holder(), &deletion)?;
+    let Some((receipt, done)) = broker.deleter().delete(deletion, Some(permit), now)? else {
         return Ok(ServiceOutcome::Reply(Command::success()));
     };
     let broker = broker.clone();

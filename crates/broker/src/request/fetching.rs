@@ -5,6 +5,7 @@ use std::pin::pin;
 
 use futures_util::future::{Either, join_all, select};
 use skua_protocol::blocking::block_in_place;
+use skua_protocol::memory::RESPONSE_LEN_SOFT_MAX;
 use skua_protocol::service::ServiceOutcome;
 use skua_protocol::{Command, Millis};
 use skua_tiered::{PendingRead, PinnedPages, TieredError};
@@ -143,7 +144,8 @@ pub(super) fn with_optional(
 ) -> HandlerOutcome {
     let mut optional = OptionalFetches::default();
     let answer = handler(call, &request, &mut optional)?;
-    if optional.0.is_empty() {
+    // A second run is outside of the threads for reports, so it must not need much memory.
+    if optional.0.is_empty() || answer.body.len() > RESPONSE_LEN_SOFT_MAX {
         return Ok(ServiceOutcome::Reply(answer));
     }
     let (broker, peer) = (call.broker.clone(), call.peer.clone());

@@ -102,7 +102,7 @@ fn delete_all(
     groups: &[impl AsRef<str>],
     clean_offset: bool,
 ) -> HandlerOutcome {
-    let RequestContext { broker, now, .. } = *call;
+    let broker = call.broker;
     let mut deletion = DeletionBatch::default();
     for group in groups.iter().map(AsRef::as_ref) {
         check_kept("groupName", group)?;
@@ -120,7 +120,7 @@ fn delete_all(
     if deletion.groups.is_empty() && !groups.is_empty() && broker.is_master() {
         return Ok(ServiceOutcome::Reply(Command::success()));
     }
-    deletion::serve(broker, deletion, now)
+    deletion::serve(call, deletion)
 }
 
 /// Java answers with an empty remark.

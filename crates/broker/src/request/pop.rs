@@ -8,7 +8,7 @@ use bytestring::ByteString;
 use skua_protocol::body::{
     EXPRESSION_TAG, PopSettings, ReadAnswer, SUBSCRIBE_ALL, SubscriptionGroupConfig,
 };
-use skua_protocol::quota::QuotaOwner;
+use skua_protocol::quota::{QuotaOwner, QuotaPermit};
 use skua_protocol::request::{PopMessage, PopMessageResponse};
 use skua_protocol::service::{Peer, ServiceOutcome};
 use skua_protocol::{Command, Millis, names};
@@ -18,7 +18,7 @@ use tokio::sync::oneshot::{self, Receiver};
 use super::bounds::{READ_RETRY_DELAY_MS, high_watermark_of};
 use super::context::{HandlerOutcome, HandlerResult, RequestContext, check_kept};
 use super::fetching;
-use super::pull::filter::{filter_of_tags, may_filter_by};
+use super::pull::filter::{admit_filter, filter_of_tags, may_filter_by};
 use crate::broker::Broker;
 use crate::consumer_offsets::QueueRead;
 use crate::error::{QueueUnavailable, RequestError};
@@ -62,6 +62,7 @@ struct PopRequest {
     ordered: bool,
     attempt_id: Option<ByteString>,
     filter: MessageFilter,
+    _filter_permit: Option<QuotaPermit>,
     /// When to answer at the latest, on the monotonic clock; `None`: at once.
     deadline: Option<Millis>,
 }
@@ -263,6 +264,7 @@ fn check(
         init_mode: header.init_mode,
         ordered: header.order == Some(true),
         attempt_id: header.attempt_id.clone().filter(|_| header.order == Some(true)),
+        _filter_permit: admit_filter(broker, &**peer, &filter)?,
         filter,
         deadline: (header.poll_time > 0 && header.max_msg_nums > 0 && !broker.is_stopping())
             .then_some(deadline),

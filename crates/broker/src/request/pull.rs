@@ -41,7 +41,7 @@ use crate::replication::Wait;
 use crate::runtime::ScheduledTaskKind;
 use crate::stats::Traffic;
 use crate::topic_table::Topic;
-use filter::{filter_of_group, filter_of_request};
+use filter::{admit_filter, filter_of_group, filter_of_request};
 
 /// A checked pull. It may wait for a long time, so it keeps no part of the request's frame.
 struct PullRequest {
@@ -279,8 +279,8 @@ fn check(
         commit: (header.sys_flag & PULL_COMMIT_OFFSET != 0).then_some(header.commit_offset),
         suspend_ms: (header.sys_flag & PULL_SUSPEND != 0 && !broker.is_stopping())
             .then(|| suspend_ms(&settings, header.suspend_timeout_millis)),
+        filter_permit: admit_filter(broker, &**peer, &filter)?.map(Arc::new),
         filter,
-        filter_permit: None,
         group: PullGroup::of(&group),
         topic,
     })

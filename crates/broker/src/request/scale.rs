@@ -294,7 +294,7 @@ fn lite_topics() {
         use crate::broker::deletion::DeletionBatch;
         let queue = crate::lite::queue_name("P", &format!("l{nth}")).expect("a valid name");
         let batch = DeletionBatch { expired: [(queue, 2)].into(), ..DeletionBatch::default() };
-        it.test.broker.deleter().delete(batch, it.test.now).expect("deleted");
+        it.test.broker.deleter().delete(batch, None, it.test.now).expect("deleted");
     };
     check(&[send, subscribe], &[("send", send), ("subscribe", subscribe), ("expire", expire)]);
 }

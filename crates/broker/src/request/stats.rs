@@ -21,6 +21,33 @@ use crate::error::RequestError;
 use crate::group_queue::GroupQueue;
 use crate::topic_table::Topic;
 
+/// The memory of a queue in an answer, besides the copies of its topic's name.
+const QUEUE_ROW_BYTES: usize = 256;
+const QUEUE_ROW_NAME_COPIES: usize = 3;
+
+/// Counts the memory of the queues in an answer. One offset of a group stands for all queues of its topic,
+/// so an answer can be much longer than the table of offsets.
+struct QueueRows {
+    bytes: usize,
+    limit: usize,
+}
+
+impl QueueRows {
+    fn new(broker: &Broker) -> Self {
+        Self { bytes: 0, limit: broker.runtime.memory().answers() }
+    }
+
+    /// Returns `queues` if the answer has room for them.
+    fn add(&mut self, topic: &Topic, queues: i32) -> Result<i32, RequestError> {
+        let row = QUEUE_ROW_BYTES + QUEUE_ROW_NAME_COPIES * topic.name.len();
+        self.bytes += row * usize::try_from(queues).unwrap_or(0);
+        if self.bytes > self.limit {
+            return Err(RequestError::TooManyQueuesInAnswer(self.limit));
+        }
+        Ok(queues)
+    }
+}
+
 /// The offsets of a topic's queues.
 pub(crate) fn topic(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
     with_optional(call, request, |call, request, optional| {
@@ -88,14 +115,14 @@ pub(crate) fn consume(call: &RequestContext<'_>, request: Command) -> HandlerOut
         } else {
             listed
         };
-        let mut stats = ConsumeStats::default();
+        let (mut stats, mut rows) = (ConsumeStats::default(), QueueRows::new(broker));
         for topic in topics.iter().filter_map(|topic| broker.tables.topics.get(topic)) {
             add_consumed(
                 broker,
                 optional,
                 group,
                 &topic,
-                topic.config.read_queue_nums.get(),
+                rows.add(&topic, topic.config.read_queue_nums.get())?,
                 &mut stats,
             )?;
         }
@@ -159,6 +186,7 @@ pub(crate) fn consume_all(call: &RequestContext<'_>, request: Command) -> Handle
             broker_addr: broker.identity.address.clone(),
             ..Default::default()
         };
+        let mut rows = QueueRows::new(broker);
         let mut topics_of = HashMap::<_, BTreeSet<_>>::new();
         for (topic, group) in broker.tables.offsets.committed_pairs() {
             topics_of.entry(group).or_default().insert(topic);
@@ -181,7 +209,7 @@ pub(crate) fn consume_all(call: &RequestContext<'_>, request: Command) -> Handle
                     optional,
                     &group,
                     &topic,
-                    topic.config.write_queue_nums.get(),
+                    rows.add(&topic, topic.config.write_queue_nums.get())?,
                     &mut stats,
                 )?;
                 for offset in stats.offset_table.values_mut() {

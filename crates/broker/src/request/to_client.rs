@@ -30,6 +30,10 @@ const VERSION_WITH_RUNNING_INFO: i32 = 62;
 const CALL_TIMEOUT_MS: u64 = 10_000;
 /// Longest wait for a client's answer to 221.
 const STATUS_TIMEOUT_MS: u64 = 5_000;
+/// The memory for a member whose answer a request waits for.
+const STATUS_CALL_BYTES: u64 = 256;
+/// A client's id and answer need this many times their length, as a table and in the final answer.
+const STATUS_BYTES_FACTOR: u64 = 4;
 
 /// Asks a consumer for its own state.
 pub(crate) fn running_info(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
@@ -169,7 +173,7 @@ pub(crate) fn status(call: &RequestContext<'_>, request: Command) -> HandlerOutc
     let header: InvokeBrokerToGetConsumerStatus = request.header()?;
     let (group, topic) = (header.group.clone(), header.topic.clone());
     let members = broker.consumers.get(&group).map(|group| group.members.all());
-    let members = members.unwrap_or_default();
+    let mut members = members.unwrap_or_default();
     if members.is_empty() {
         let text = format!("No Any Consumer online in the consumer group: [{group}]");
         return Err(RequestError::Other(text));
@@ -177,14 +181,19 @@ pub(crate) fn status(call: &RequestContext<'_>, request: Command) -> HandlerOutc
     members.iter().try_for_each(|member| check_version(member))?;
     let only = header.client_addr.filter(|client| !client.trim().is_empty());
     let asked = GetConsumerStatusFromClient { topic, group, client_addr: None };
-    let calls: Vec<_> = members
-        .iter()
-        .filter(|member| only.as_deref().is_none_or(|only| *only == *member.client_id))
-        .map(|member| {
-            let answer = member.peer.call(Command::request(&asked), STATUS_TIMEOUT_MS);
-            (member.client_id.to_string(), answer)
-        })
-        .collect();
+    members.retain(|member| only.as_deref().is_none_or(|only| *only == *member.client_id));
+    let (all, limit) = (broker.collected_answers.clone(), broker.runtime.memory().pushes() as u64);
+    let mut permit = all.take(call.peer.holder(), 0);
+    let mut reserve = move |bytes: u64| {
+        if !all.has_room(limit, permit.holder(), bytes) {
+            return Err(RequestError::TooManyCollectedAnswers(permit.holder().clone(), limit));
+        }
+        permit.set(permit.amount() + bytes);
+        Ok(())
+    };
+    reserve(members.len() as u64 * STATUS_CALL_BYTES)?;
+    let ask = |member: &GroupMember| member.peer.call(Command::request(&asked), STATUS_TIMEOUT_MS);
+    let calls = Vec::from_iter(members.iter().map(|it| (it.client_id.clone(), ask(it))));
     Ok(ServiceOutcome::Later(Box::pin(async move {
         let mut status = ConsumerStatus::default();
         for (client, answer) in calls {
@@ -192,12 +201,16 @@ pub(crate) fn status(call: &RequestContext<'_>, request: Command) -> HandlerOutc
             let body = match answer.await {
                 Ok(answer) => answer.body,
                 Err(cause) => {
-                    skua_coverage::warn!(client, %cause, "a client does not return its offsets");
+                    skua_coverage::warn!(%client, %cause, "a client does not return its offsets");
                     continue;
                 }
             };
+            if let Err(error) = reserve((client.len() + body.len()) as u64 * STATUS_BYTES_FACTOR) {
+                return error.answer();
+            }
             if let Ok(told) = json::from_slice::<ConsumerStatus>(&body) {
-                status.consumer_table.insert(client, ClientOffsets(told.message_queue_table));
+                let offsets = ClientOffsets(told.message_queue_table);
+                status.consumer_table.insert(client.to_string(), offsets);
             }
         }
         Command::success().with_body(status.to_json())

@@ -20,7 +20,7 @@ use super::context::{HandlerOutcome, HandlerResult, RequestContext};
 use super::deletion;
 use super::retries::RetryUser;
 use crate::broker::Broker;
-use crate::broker::deletion::DeletionBatch;
+use crate::broker::deletion::{DELETED_NAMES_MAX, DeletionBatch};
 use crate::client::sender;
 use crate::error::RequestError;
 use crate::static_topics::Mapping;
@@ -149,7 +149,7 @@ pub(crate) fn delete_list(call: &RequestContext<'_>, request: Command) -> Handle
 
 /// Limits the names in a list, because each deletion waits for the disk.
 pub(super) fn check_deletions(name: &'static str, count: usize) -> Result<(), RequestError> {
-    if (1..=1000).contains(&count) {
+    if (1..=DELETED_NAMES_MAX).contains(&count) {
         return Ok(());
     }
     let value = format!("{count} names");
@@ -176,7 +176,7 @@ fn delete_all(call: &RequestContext<'_>, request: &Command, names: &[&str]) -> H
     let entries = unknown.map(|topic| TableEntry::new(Table::Deletions, topic, 0));
     call.table_writer().admit(&Vec::from_iter(entries))?;
     topics.extend(call.broker.deleter().pop_retry_topics(&topics, &[].into()));
-    deletion::serve(call.broker, DeletionBatch { topics, ..DeletionBatch::default() }, call.now)
+    deletion::serve(call, DeletionBatch { topics, ..DeletionBatch::default() })
 }
 
 /// Java: `TopicConfigAndQueueMapping`.

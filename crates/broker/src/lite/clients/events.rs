@@ -7,8 +7,8 @@ use skua_protocol::Millis;
 use skua_protocol::quota::{FairQuota, QuotaPermit};
 
 use super::{
-    ChangeContext, GroupAttributes, LiteClientKey, LiteClients, LiteEffect, Name, member,
-    wildcard_mark,
+    ChangeContext, ClientPermit, GroupAttributes, LiteClientKey, LiteClients, LiteEffect, Name,
+    member, wildcard_mark,
 };
 use crate::clock::is_due;
 use crate::lite::parent_of;
@@ -36,13 +36,15 @@ pub(super) struct LiteEventQueue {
     max: usize,
     /// Counts `queue` for the user who has made the subscription.
     permit: QuotaPermit,
+    client: ClientPermit,
     pub(super) accessed: Millis,
 }
 
 impl LiteEventQueue {
-    fn new(facts: &GroupAttributes, permit: QuotaPermit, now: Millis) -> Self {
+    fn new(facts: &GroupAttributes, client: &ClientPermit, all: &FairQuota, now: Millis) -> Self {
         Self {
-            permit,
+            permit: all.take(client.holder().clone(), 0),
+            client: client.clone(),
             queue: VecDeque::new(),
             there: HashSet::new(),
             max: facts.events_max.max(1),
@@ -96,6 +98,19 @@ pub(super) enum DispatchTarget {
     Wildcard { group: Name },
 }
 
+pub(super) enum RoundState {
+    Planned(Millis),
+    /// It waits among the deferred work of this parent topic.
+    Due(Name),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum DeferredTask {
+    /// The event of a lite topic with many subscribers.
+    Event(Name),
+    Round(DispatchTarget),
+}
+
 impl LiteClients {
     /// The light queue may have messages, for one group or for all. If it has many subscribers, timed work
     /// gives out one event for all messages that have come until then.
@@ -110,9 +125,11 @@ impl LiteClients {
         if self.count_subscribers(queue, limit) <= limit {
             return self.dispatch_now(group, queue, except, at);
         }
-        let entry = (Name::from(queue), group.map(Name::from));
-        if self.is_deferred.insert(entry.clone()) {
-            self.deferred.push_back(entry);
+        let (parent, task) =
+            (parent_of(queue).unwrap_or_default(), DeferredTask::Event(queue.into()));
+        let only = self.deferred.insert(parent.into(), task, group.map(Name::from));
+        if only.as_deref() != group {
+            *only = None;
         }
     }
 
@@ -182,20 +199,15 @@ impl LiteClients {
         let pass = |is_first| early.iter().chain(late).map(move |client| (is_first, client));
         for (is_first, client) in pass(true).chain(pass(false)) {
             let member = (client.clone(), group.clone());
-            let is_unresponsive = self.unresponsive.get(&member).is_some_and(|it| at.now < *it);
+            let is_unresponsive = self.unresponsive.get(&member).is_some_and(|it| at.now < it.0);
             let is_preferred = !is_unresponsive && except != Some(&**client);
             if is_preferred != is_first || facts.wildcard && is_unresponsive {
                 continue;
             }
             let Some(subscription) = self.subscriptions.get(&member) else { continue };
             let all = &self.queued_events;
-            let events = self.events.entry(member.clone()).or_insert_with(|| {
-                LiteEventQueue::new(
-                    &facts,
-                    all.take(subscription.slots.holder().clone(), 0),
-                    at.now,
-                )
-            });
+            let new = || LiteEventQueue::new(&facts, &subscription.client, all, at.now);
+            let events = self.events.entry(member.clone()).or_insert_with(new);
             if events.offer(queue, all, at) {
                 self.scan_at.get_or_insert_with(|| at.now.plus(at.rules.scan_every_ms));
                 at.effects.push(LiteEffect::Wake { client: client.clone(), group: group.clone() });
@@ -214,13 +226,19 @@ impl LiteClients {
 
     pub(super) fn schedule(&mut self, round: DispatchTarget, after_ms: i64, now: Millis) {
         let due = now.plus(after_ms.max(RECHECK_INTERVAL_MS_MIN));
-        let due = *self.scheduled.entry(round.clone()).or_insert(due);
-        self.rounds.insert((due, round));
+        if !self.scheduled.contains_key(&round) {
+            self.scheduled.insert(round.clone(), RoundState::Planned(due));
+            self.rounds.insert((due, round));
+        }
     }
 
     pub(super) fn unschedule(&mut self, round: &DispatchTarget) {
-        if let Some((round, due)) = self.scheduled.remove_entry(round) {
-            self.rounds.remove(&(due, round));
+        match self.scheduled.remove_entry(round) {
+            Some((round, RoundState::Planned(due))) => drop(self.rounds.remove(&(due, round))),
+            Some((round, RoundState::Due(parent))) => {
+                self.deferred.remove(&parent, &DeferredTask::Round(round));
+            }
+            None => {}
         }
     }
 
@@ -257,9 +275,8 @@ impl LiteClients {
         let (client, group) = member.clone();
         let facts = at.broker.group(&group);
         let queued = &self.queued_events;
-        let events = self.events.entry(member.clone()).or_insert_with(|| {
-            LiteEventQueue::new(&facts, queued.take(subscription.slots.holder().clone(), 0), at.now)
-        });
+        let new = || LiteEventQueue::new(&facts, &subscription.client, queued, at.now);
+        let events = self.events.entry(member.clone()).or_insert_with(new);
         let full =
             events.is_idle(at.now) || events.queue.len() * LOW_WATERMARK_DIVISOR >= events.max;
         let waits =
@@ -339,39 +356,41 @@ impl LiteClients {
         [round, deferred, self.scan_at, self.check_at].into_iter().flatten().min()
     }
 
-    /// Does rounds that are due, and returns the number of visits.
-    fn run_rounds(&mut self, at: &mut ChangeContext<'_>) -> usize {
-        let mut visits = 0;
-        while visits < VISITS_PER_STEP
-            && self.rounds.first().is_some_and(|(due, _)| *due <= at.now)
+    /// Does some of the work that is due, and returns the number of visits.
+    fn run_deferred(&mut self, at: &mut ChangeContext<'_>) -> usize {
+        while self.rounds.first().is_some_and(|(due, _)| *due <= at.now)
             && let Some((_, round)) = self.rounds.pop_first()
         {
-            self.scheduled.remove(&round);
-            visits += 1 + match round {
-                DispatchTarget::Client(member) => {
-                    self.round_of_client(&member.0, &member.1, at);
-                    self.subscriptions.get(&member).map_or(0, |it| it.queues.len())
+            let (DispatchTarget::Client((_, group)) | DispatchTarget::Wildcard { group }) = &round;
+            let parent = at.broker.group(group).bound.unwrap_or_default();
+            self.scheduled.insert(round.clone(), RoundState::Due(parent.clone()));
+            self.deferred.insert(parent, DeferredTask::Round(round), None);
+        }
+        let mut visits = 0;
+        while visits < VISITS_PER_STEP
+            && let Some((task, group)) = self.deferred.pop()
+        {
+            visits += 1 + match task {
+                DeferredTask::Event(queue) => {
+                    self.dispatch_now(group.as_deref(), &queue, None, at);
+                    self.count_subscribers(&queue, usize::MAX)
                 }
-                DispatchTarget::Wildcard { group } => self.round_of_wildcard(&group, at),
+                DeferredTask::Round(round) => self.run_round(round, at),
             };
         }
         visits
     }
 
-    /// Gives out the events of the oldest deferred lite topics, and returns the number of visits.
-    fn dispatch_deferred(&mut self, at: &mut ChangeContext<'_>) -> usize {
-        let mut visits = 0;
-        while visits < VISITS_PER_STEP
-            && let Some(entry) = self.deferred.pop_front()
-        {
-            self.is_deferred.remove(&entry);
-            let (queue, group) = entry;
-            visits += 1 + self.count_subscribers(&queue, usize::MAX);
-            self.dispatch_now(group.as_deref(), &queue, None, at);
+    /// Returns the number of visits.
+    fn run_round(&mut self, round: DispatchTarget, at: &mut ChangeContext<'_>) -> usize {
+        self.scheduled.remove(&round);
+        match round {
+            DispatchTarget::Client(member) => {
+                self.round_of_client(&member.0, &member.1, at);
+                self.subscriptions.get(&member).map_or(0, |it| it.queues.len())
+            }
+            DispatchTarget::Wildcard { group } => self.round_of_wildcard(&group, at),
         }
-        self.deferred.shrink_if_sparse();
-        self.is_deferred.shrink_if_sparse();
-        visits
     }
 
     /// Removes clients that do not ask for their events, and does the checks that are due.
@@ -379,22 +398,22 @@ impl LiteClients {
     pub(crate) fn run_due(&mut self, renewable_since: Millis, at: &mut ChangeContext<'_>) {
         let now = at.now;
         if self.scan_at.is_some_and(|due| is_due(due, at.rules.scan_every_ms.max(1), now)) {
-            self.unresponsive.retain(|_, until| !is_due(*until, UNRESPONSIVE_BACKOFF_MS, now));
+            self.unresponsive.retain(|_, (until, _)| !is_due(*until, UNRESPONSIVE_BACKOFF_MS, now));
             let idle = self.events.iter().filter(|(_, events)| events.is_idle(now));
             let idle: Vec<LiteClientKey> = idle.map(|(member, _)| member.clone()).collect();
             for member in idle {
                 let Some(events) = self.events.remove(&member) else { continue };
                 let (client, left) = (&member.0, events.queue.len());
                 tracing::debug!(%client, left, "a client does not pop its lite topics");
-                self.unresponsive.insert(member.clone(), now.plus(UNRESPONSIVE_BACKOFF_MS));
+                let until = now.plus(UNRESPONSIVE_BACKOFF_MS);
+                self.unresponsive.insert(member.clone(), (until, events.client.clone()));
                 self.reassign(&member, events, at);
             }
             let more = !self.events.is_empty() || !self.unresponsive.is_empty();
             self.scan_at = more.then(|| now.plus(at.rules.scan_every_ms.max(1)));
         }
         if is_due(self.paused_until, STEP_PAUSE_MS, now) {
-            let visits = self.run_rounds(at).max(self.dispatch_deferred(at));
-            let is_long = visits >= VISITS_PER_STEP;
+            let is_long = self.run_deferred(at) >= VISITS_PER_STEP;
             self.paused_until =
                 if is_long { at.broker.now().plus(STEP_PAUSE_MS) } else { Millis(0) };
         }

@@ -60,6 +60,10 @@ impl BrokerView for Store {
         (0..LITES).filter(|&id| self.max[id] > 0).map(|id| queue(id).to_string()).collect()
     }
 
+    fn is_loaded(&self, _: &str) -> bool {
+        true
+    }
+
     fn now(&self) -> Millis {
         Millis(0)
     }
@@ -168,14 +172,21 @@ impl World {
             assert!(exclusive <= 1, "{exclusive} clients have {queue}");
         }
         assert!(!self.clients.events.values().any(LiteEventQueue::are_too_many));
-        // No wildcard and no round outlives the subscription that counts for it.
-        let LiteClients { subscriptions, members, wildcards, rounds, .. } = &self.clients;
-        assert_eq!(!wildcards.is_empty(), members.contains_key(&wildcard_mark(PARENT, "wild")));
-        let mut with_rounds = rounds.iter().filter_map(|(_, round)| match round {
-            DispatchTarget::Client(client) => Some(client),
-            DispatchTarget::Wildcard { .. } => None,
-        });
-        assert!(with_rounds.all(|client| subscriptions.contains_key(client)));
+        // Nothing outlives what counts for it.
+        let LiteClients { subscriptions, members, wildcards, events, unresponsive, .. } =
+            &self.clients;
+        let has_wildcard = members.contains_key(&wildcard_mark(PARENT, "wild"));
+        assert_eq!(!wildcards.is_empty(), has_wildcard);
+        let LiteClients { rounds, scheduled, deferred, clients, peers, .. } = &self.clients;
+        assert!(scheduled.keys().all(|round| match round {
+            DispatchTarget::Client(client) => subscriptions.contains_key(client),
+            DispatchTarget::Wildcard { .. } => has_wildcard,
+        }));
+        let due = deferred.tasks().filter(|it| matches!(it, DeferredTask::Round(_))).count();
+        assert_eq!(rounds.len() + due, scheduled.len());
+        let known = subscriptions.keys().chain(events.keys()).chain(unresponsive.keys());
+        let known = BTreeSet::from_iter(known.chain(peers.keys()));
+        assert!(clients.taken_and_own(&HOLDER).0 >= known.len() as u64);
     }
 
     /// If all clients ask for their events, no message stays.

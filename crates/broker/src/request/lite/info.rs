@@ -16,7 +16,7 @@ use skua_store::is_lmq;
 use crate::broker::Broker;
 use crate::broker::messages::MessageReader;
 use crate::error::RequestError;
-use crate::lite::clients::BrokerView;
+use crate::lite::clients::{BrokerView, ChangeContext, LiteClients};
 use crate::lite::{self, LITE_QUEUE_ID};
 use crate::request::context::{HandlerResult, RequestContext};
 use crate::topic_table::Topic;
@@ -45,6 +45,13 @@ fn parent_of_group(call: &RequestContext<'_>, name: &str) -> Result<String, Requ
     let config = group(call, name)?;
     let topic = lite::bound_topic(&config).filter(|topic| !topic.is_empty());
     topic.map(str::to_owned).ok_or_else(|| RequestError::NotLiteGroup(names::shown(name)))
+}
+
+fn with_clients<T>(
+    call: &RequestContext<'_>,
+    work: impl FnOnce(&mut LiteClients, &mut ChangeContext<'_>) -> T,
+) -> Result<T, RequestError> {
+    call.broker.lite_topics().with_lite_for(&call.peer.holder(), call.now, work)
 }
 
 fn number(count: usize) -> i32 {
@@ -111,8 +118,8 @@ pub(crate) fn topic_info(call: &RequestContext<'_>, request: Command) -> Handler
     let (mut topic_offset, mut subscriber) = <_>::default();
     if let Some(queue) = queue {
         topic_offset = offsets(broker, &queue);
-        let members = broker.lite.read(|clients| clients.members(&queue)).into_iter();
-        subscriber = members
+        subscriber = with_clients(call, |clients, _| clients.members(&queue))?
+            .into_iter()
             .map(|(client, group)| ClientGroup {
                 client_id: client.to_string(),
                 group: group.to_string(),
@@ -162,9 +169,9 @@ pub(crate) fn client_info(call: &RequestContext<'_>, request: Command) -> Handle
         return Err(RequestError::LiteBinding { group, topic });
     }
     let client = header.client_id.as_deref().unwrap_or_default();
-    let (queues, accessed) = broker.lite.read(|clients| {
+    let (queues, accessed) = with_clients(call, |clients, _| {
         (clients.queues(client, group_name), clients.last_access(client, group_name))
-    });
+    })?;
     let body = LiteClientInfo {
         client_id: header.client_id.as_deref().map(str::to_owned),
         group: group_name.to_owned(),
@@ -254,14 +261,11 @@ fn lags(broker: &Broker, group: &str, most: usize, body: &mut LiteGroupInfo) {
 }
 
 pub(crate) fn trigger_dispatch(call: &RequestContext<'_>, request: Command) -> HandlerResult {
-    let RequestContext { broker, now, .. } = *call;
     let TriggerLiteDispatch { group, client_id } = request.header()?;
     parent_of_group(call, &group)?;
-    broker.lite_topics().with_lite(now, |clients, at| {
-        match client_id.as_deref().filter(|id| !id.is_empty()) {
-            Some(client) => clients.round_of_client(client, &group, at),
-            None => clients.round_of_group(&group, at),
-        }
-    });
+    with_clients(call, |clients, at| match client_id.as_deref().filter(|id| !id.is_empty()) {
+        Some(client) => clients.round_of_client(client, &group, at),
+        None => clients.round_of_group(&group, at),
+    })?;
     Ok(Command::success())
 }

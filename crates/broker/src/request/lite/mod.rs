@@ -15,7 +15,7 @@ use skua_protocol::{Command, Millis, json, names};
 use super::context::{HandlerResult, RequestContext, check_kept};
 use crate::broker::Broker;
 use crate::error::RequestError;
-use crate::lite::clients::{StartPosition, Subscriber};
+use crate::lite::clients::{BrokerView, StartPosition, Subscriber};
 use crate::lite::{fits, queue_name};
 
 pub(crate) use info::{
@@ -70,7 +70,12 @@ fn subscribe_one(
         return Err(RequestError::LiteGroupForbidden);
     }
     let of = Subscriber { client: &client, group: &group, parent: &parent, holder: &peer.holder() };
-    broker.lite_topics().with_lite(now, |clients, at| {
+    let topics = broker.lite_topics();
+    // This loads the queues, so that nobody waits for the disk under the lock.
+    for queue in queues.iter().filter(|_| adds) {
+        topics.max_offset(queue);
+    }
+    topics.with_lite_for(of.holder, now, |clients, at| {
         match entry.action {
             Action::PartialAdd => clients.add(of, queues, start(entry.offset_option), at)?,
             Action::PartialRemove => clients.remove(of, &queues, at),
@@ -81,7 +86,7 @@ fn subscribe_one(
             clients.connect(&client, &group, peer.clone());
         }
         Ok(())
-    })
+    })?
 }
 
 /// Java ignores times, and policies that it does not know.

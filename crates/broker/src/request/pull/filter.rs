@@ -35,6 +35,21 @@ pub(crate) fn filter_of_request(
     Ok(sql_filter(broker, header, Some(Arc::new(compiled)), None))
 }
 
+/// Counts the SQL filter that came with a request, because it needs many times the memory of its text.
+pub(crate) fn admit_filter(
+    broker: &Broker,
+    peer: &dyn Peer,
+    filter: &MessageFilter,
+) -> Result<Option<QuotaPermit>, RequestError> {
+    let MessageFilter::Sql(compiled, _) = filter else { return Ok(None) };
+    let (all, user, bytes) = (&broker.request_filters, peer.holder(), compiled.memory() as u64);
+    let limit = broker.runtime.memory().short_requests() as u64 / 2;
+    if !all.has_room(limit, &user, bytes) {
+        return Err(RequestError::TooManyRequestFilters { user, limit });
+    }
+    Ok(Some(all.take(user, bytes)))
+}
+
 pub(crate) fn filter_of_tags(expression: &str) -> Result<MessageFilter, RequestError> {
     // Java: an expression that has only separators is an error.
     if !expression.is_empty() && expression.split("||").all(str::is_empty) {
