@@ -38,6 +38,7 @@ pub use ip::{IpNetwork, IpNetworkError};
 pub use placeholder::is_placeholder;
 pub use resource::{Action, Resource, ResourcePattern, ResourceType};
 pub use sign::{
-    ACCESS_KEY, PASSWORD_PROOF_FIELD, PasswordId, SIGNATURE_FIELD, SigningKey, signer_name,
+    ACCESS_KEY, IMPERSONATOR_FIELD, PASSWORD_PROOF_FIELD, PasswordId, SIGNATURE_FIELD, SigningKey,
+    signer_name,
 };
 pub use throttle::{AuthThrottle, ThrottleDecision, ThrottleTicket};

@@ -19,7 +19,7 @@ pub(crate) const BINDING_PREFIX: &str = "skua1 ";
 /// The field with the name of the sender.
 pub const ACCESS_KEY: &str = "AccessKey";
 /// Only in Skua: the super user who signs a request in the name of the user in [`ACCESS_KEY`].
-pub(crate) const IMPERSONATOR_FIELD: &str = "AccessImpersonator";
+pub const IMPERSONATOR_FIELD: &str = "AccessImpersonator";
 /// The field with the signature.
 pub const SIGNATURE_FIELD: &str = "Signature";
 /// Only in Skua: the field of `AuthGetUser` with a [proof](SigningKey::password_proof) of a password.

@@ -45,9 +45,13 @@ impl Authorizer {
         if matches!(right, Some(RequiredPermission::Send(_) | RequiredPermission::Users(_))) {
             return None;
         }
+        Some(self.keep(request.clone(), sender, from))
+    }
+
+    /// Like [`let_in`](Self::let_in), for any request. It needs only the fields that name users and resources.
+    pub fn keep(&self, request: Command, sender: Principal, from: IpAddr) -> AuthorizedRequest {
         let (acl_table, plain) = (self.acl_table.load_full(), self.plain.load_full());
-        let (request, password) = (request.clone(), sender.password);
-        Some(AuthorizedRequest { request, from, password, acl_table, plain })
+        AuthorizedRequest { request, from, password: sender.password, acl_table, plain }
     }
 
     /// Returns false if the user is deleted or disabled, or no longer has the password.

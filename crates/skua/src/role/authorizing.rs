@@ -6,15 +6,17 @@ use std::task::Poll;
 
 use bytes::BytesMut;
 use skua_acl::{
-    ACCESS_KEY, AttestationSigner, AuthError, AuthorizedRequest, Authorizer, RequestOrigin, Signer,
-    SignerAttestation, ThrottleDecision, forwarded,
+    ACCESS_KEY, AttestationSigner, AuthError, AuthorizedRequest, Authorizer, IMPERSONATOR_FIELD,
+    Principal, RequestOrigin, Signer, SignerAttestation, ThrottleDecision, forwarded,
 };
 use skua_broker::{Broker, deny, has_replica_at};
 use skua_node::JavaSlaves;
+use skua_protocol::permission::RequiredPermission;
 use skua_protocol::quota::QuotaOwner;
 use skua_protocol::request::{Vouch, VouchResponse};
 use skua_protocol::service::{ConnectionId, Peer, Prefetch, Service, ServiceOutcome};
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, frame};
+use smol_str::SmolStr;
 use tokio::sync::Semaphore;
 
 use super::user_peer::{HeartbeatPasswords, UserPeer};
@@ -109,11 +111,17 @@ impl AuthorizingService {
                     Arc::new(UserPeer { connection: peer.clone(), holder, password })
                         as Arc<dyn Peer>
                 });
+                let send = let_in.is_none().then(|| AcceptedSend::of(&request)).flatten();
                 let outcome =
                     self.service.clone().serve(of_user.as_ref().unwrap_or(peer), request, now);
-                match let_in {
-                    Some(let_in) => while_allowed(outcome, self.authorizer.clone(), let_in, client),
-                    None => outcome,
+                match (let_in, send, outcome) {
+                    (Some(let_in), _, outcome) => {
+                        while_allowed(outcome, self.authorizer.clone(), let_in, client)
+                    }
+                    (None, Some(send), ServiceOutcome::Blocking(work)) => {
+                        send.if_still_allowed(work, &self.authorizer, visitor, client)
+                    }
+                    (None, _, outcome) => outcome,
                 }
             }
             Err(refusal) => {
@@ -131,8 +139,46 @@ impl AuthorizingService {
     }
 }
 
-/// Refuses the answer if the sender loses the right to it while the request waits. A pop ends before its
-/// next attempt, because it would hide messages from the other consumers.
+/// What access control needs of a send. Few sends wait before they are stored, so a copy of each request
+/// would not pay.
+struct AcceptedSend {
+    code: RequestCode,
+    fields: [(&'static str, Option<SmolStr>); 3],
+}
+
+impl AcceptedSend {
+    fn of(request: &Command) -> Option<Self> {
+        let code = RequestCode::from_i32(request.code)?;
+        let RequiredPermission::Send(topic) = code.right() else { return None };
+        let field = |name| (name, request.fields.get(name).map(SmolStr::new));
+        Some(Self { code, fields: [ACCESS_KEY, IMPERSONATOR_FIELD, topic].map(field) })
+    }
+
+    /// Refuses `work` if the sender loses the right before it begins. A stored message gets its answer.
+    fn if_still_allowed(
+        self,
+        work: Box<dyn FnOnce() -> ServiceOutcome + Send>,
+        authorizer: &Arc<Authorizer>,
+        sender: Principal,
+        client: SocketAddr,
+    ) -> ServiceOutcome {
+        let fields = self.fields.iter().filter_map(|(name, it)| Some((*name, it.as_deref()?)));
+        let request = Command::raw_request(self.code, fields.collect());
+        let (let_in, authorizer) =
+            (authorizer.keep(request, sender, client.ip()), authorizer.clone());
+        ServiceOutcome::Blocking(Box::new(move || match authorizer.check_again(&let_in) {
+            Ok(()) => work(),
+            Err(refusal) => {
+                let request = let_in.request();
+                ServiceOutcome::Reply(deny(&authorizer, request, client, &refusal, clock::now()))
+            }
+        }))
+    }
+}
+
+/// Refuses the work and the answer if the sender loses the right while the request waits. A sender can make
+/// its work wait for long, by not reading its answers. A pop ends before its next attempt, because it would
+/// hide messages from the other consumers.
 fn while_allowed(
     outcome: ServiceOutcome,
     authorizer: Arc<Authorizer>,
@@ -147,9 +193,12 @@ fn while_allowed(
         ServiceOutcome::Reply(answer) => {
             ServiceOutcome::Reply(refusal(&authorizer, &let_in).unwrap_or(answer))
         }
-        ServiceOutcome::Blocking(work) => ServiceOutcome::Blocking(Box::new(move || {
-            while_allowed(work(), authorizer, let_in, client)
-        })),
+        ServiceOutcome::Blocking(work) => {
+            ServiceOutcome::Blocking(Box::new(move || match refusal(&authorizer, &let_in) {
+                Some(refusal) => ServiceOutcome::Reply(refusal),
+                None => while_allowed(work(), authorizer, let_in, client),
+            }))
+        }
         ServiceOutcome::Later(mut answer) => {
             let code = RequestCode::from_i32(let_in.request().code);
             let is_pop =
