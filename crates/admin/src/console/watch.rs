@@ -177,6 +177,9 @@ impl ClusterMonitors {
             Some(at) => visitors.remove(at).1,
             None => self.start(&by.options, false)?,
         };
+        // A user has only one watch, although several texts can be its password.
+        let user = by.account.as_ref().map(|account| &account.user);
+        visitors.retain(|(other, _)| other.as_ref().map(|account| &account.user) != user);
         visitors.insert(0, (by.account.clone(), watch.clone()));
         visitors.truncate(USER_MONITORS_MAX);
         Ok(watch)

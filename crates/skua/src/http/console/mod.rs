@@ -13,12 +13,14 @@
 
 mod permits;
 
+use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use axum::body::Body;
 use axum::extract::{DefaultBodyLimit, Path, Query, Request, State};
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
@@ -28,16 +30,20 @@ use axum::routing::get;
 use axum::{Extension, Router};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use futures_util::stream;
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 use skua_acl::{ACCESS_KEY, Credentials, IpNetwork, is_placeholder};
 use skua_admin::console::{Account, ClusterMonitors, Console, QueryParams};
 use skua_cluster::failure::AdminError;
+use skua_protocol::quota::{FairQuota, QuotaOwner, keeping, may_take};
 use skua_remoting::tls::{KeyFiles, ServerTls, ServerTlsOptions};
 use skua_remoting::{ClientOptions, RpcHook};
 use tokio::net::TcpListener;
 
 use super::{HealthRegistry, MetricFamily, MetricsSource, metric};
+use crate::memory::MemoryLimits;
 use crate::security::{self, signing, tool_credentials};
 use permits::CallPermits;
 
@@ -58,6 +64,8 @@ struct ConsoleServer {
     watches: Arc<ClusterMonitors>,
     options: ClientOptions,
     permits: CallPermits,
+    /// The bytes of the answers that visitors have not read yet.
+    unread: FairQuota,
     login: Option<LoginProxy>,
 }
 
@@ -225,7 +233,8 @@ fn watched_routes(
     let names = Arc::<[String]>::from(names);
     let options = ClientOptions { hook: None, ..options };
     let permits = CallPermits::default();
-    let served = Arc::new(ConsoleServer { watches, options, permits, login });
+    let served =
+        Arc::new(ConsoleServer { watches, options, permits, unread: FairQuota::default(), login });
     more.route("/", get(|| file("text/html; charset=utf-8", INDEX_HTML)))
         .route("/console.js", get(|| file("text/javascript; charset=utf-8", CONSOLE_JS)))
         .route("/console.css", get(|| file("text/css; charset=utf-8", CONSOLE_CSS)))
@@ -321,6 +330,8 @@ async fn answer(
     let nameless = || RpcHook(Arc::new(|request, _| request.fields.set(ACCESS_KEY, "")));
     let hook = signing(credentials).or_else(|| served.options.tls.is_some().then(nameless));
     let options = ClientOptions { hook, ..served.options.clone() };
+    let visitor =
+        account.as_ref().map_or(QuotaOwner::at(ip), |it| QuotaOwner::User((&*it.user).into()));
     let console = Console { watches: served.watches.clone(), options, account };
     // The work keeps its place even if the visitor hangs up.
     let done = tokio::task::spawn_blocking(move || {
@@ -329,10 +340,12 @@ async fn answer(
         if let Some(account) = &console.account {
             served.permits.note(account, accepted.is_ok());
         }
-        accepted.map(|()| work(&console))
+        accepted.map(|()| {
+            Ok(work(&console)?.map(|value| counted_page(&served.unread, visitor, &value)))
+        })
     });
     match done.await {
-        Ok(Ok(Ok(Some(value)))) => Json(value).into_response(),
+        Ok(Ok(Ok(Some(page)))) => page,
         Ok(Ok(Ok(None))) => refusal(StatusCode::NOT_FOUND, "there is no such path".to_owned()),
         Ok(Err(failure)) if failure.is_denied() && !has_login => unknown(failure.to_string()).await,
         Ok(Err(failure) | Ok(Err(failure))) => {
@@ -348,6 +361,28 @@ async fn answer(
         }
         Err(cause) => refusal(StatusCode::INTERNAL_SERVER_ERROR, cause.to_string()),
     }
+}
+
+/// An answer that counts for its visitor until it is sent. Short answers always pass, so each change gets
+/// its result. So does the only long answer of a visitor.
+fn counted_page(unread: &FairQuota, visitor: QuotaOwner, value: &Value) -> Response {
+    const PART_LEN: usize = 64 << 10;
+    let page = Bytes::from(value.to_string());
+    let (len, limit) = (page.len(), MemoryLimits::get().budget.answers() as u64);
+    let permit = unread.take(visitor, len as u64);
+    let (taken, own) = unread.taken_and_own(permit.holder());
+    if len > PART_LEN && own > len as u64 && !may_take(limit, taken, own) {
+        let visitor = permit.holder();
+        let cause =
+            format!("the unread pages of {visitor} have used up their share of {limit} bytes");
+        return refusal(StatusCode::SERVICE_UNAVAILABLE, cause);
+    }
+    let page = keeping(page, permit);
+    // The HTTP library may copy each part that it gets.
+    let part = move |at: usize| Ok::<_, Infallible>(page.slice(at..len.min(at + PART_LEN)));
+    let body = Body::from_stream(stream::iter((0..len).step_by(PART_LEN).map(part)));
+    let kind = (header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    ([kind, (header::CONTENT_LENGTH, len.into())], body).into_response()
 }
 
 /// Makes the browser ask for user and password.
