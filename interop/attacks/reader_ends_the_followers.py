@@ -1,17 +1,8 @@
 """In a Raft group, eve creates, fills and deletes her topic, and meanwhile asks the members for an offset by time. All members must
 stay alive, and alice's send must work."""
 from kit import *
-key = temporary_folder("key") / "key"; key.write_text("1 " + base64.b64encode(os.urandom(32)).decode() + "\n")
-PORTS = [BROKER, PORT + 70, PORT + 80]
-conf = dict(clusterKeyFile=key, enableDLegerCommitLog="true", dLegerGroup="b", grpcServerPort=-1, dLegerPeers=";".join(f"n{i}-127.0.0.1:{PORT + 50 + i}" for i in range(3)))
-server = Server(auth=True, dLegerSelfId="n0", **conf)
-NAMES = ["broker", "b1", "b2"]
-for i in (1, 2):
-    keys = dict(l.split("=", 1) for l in open(server.conf).read().splitlines())
-    keys.update(dLegerSelfId=f"n{i}", listenPort=PORTS[i], storePathRootDir=server.path(f"store{i}"))
-    server.spawn(NAMES[i], "broker", "-c", server.write(f"b{i}.conf", keys), port=PORTS[i])
-assert until(lambda: Conn(user=ADMIN).topic("Victim").code == 0, 40)
-alice = Conn(user=server.user("alice", [("Topic:Victim", "Pub")]))
+server, alice = raft_group()
+NAMES, PORTS = list(MEMBERS), list(MEMBERS.values())
 with server:
     eve = server.user("eve", [("Topic:E", "Create,Delete,Pub,Get")])
     time.sleep(2)
@@ -30,7 +21,7 @@ with server:
     c = Conn(next(port for port in PORTS if http("/master", port + 3)[0] == 200), user=eve)
     while goes_on():
         c.topic("E", 1); [c.message("E") for _ in range(10)]; c.call(215, dict(topic="E")); rounds += 1
-    try: sent = Conn(c.sock.getpeername()[1], user=alice.user).message("Victim")
+    try: sent = Conn(c.sock.getpeername()[1], user=alice).message("Victim")
     except OSError as error: sent = error
     verdict(len(alive()) == 3, f"{rounds} deletions in {time.time() - begun:.0f} s; alive: {alive()}; alice's send: {sent}",
             *[l[:260] for name in NAMES for l in server.log(name).splitlines() if "panicked" in l])
