@@ -10,8 +10,8 @@ use skua_protocol::{Millis, PhysicalOffset, QueueId, QueueOffset, TopicQueue};
 
 use crate::commit_log::CommitLog;
 use crate::consume_queue::{
-    BatchQueueEntry, ConsumeQueues, ExtensionUnit, QUEUE_OFFSET_MAX, RawQueueEntry, RecentQueues,
-    gets_queue_entry, inner_messages, tags_code,
+    BatchQueueEntry, ConsumeQueue, ConsumeQueues, ExtensionUnit, QUEUE_OFFSET_MAX, RawQueueEntry,
+    RecentQueues, gets_queue_entry, inner_messages, tags_code,
 };
 use crate::disk::{BlockingMode, DiskError};
 use crate::error::ReadError;
@@ -365,27 +365,14 @@ impl Dispatcher {
         let mut arrivals = Vec::new();
         for row in rows(&self.batch, recent) {
             let queue = &recent[row[0].queue];
-            if queue.is_deleted() {
-                // A later record has shown that the topic has batch queues.
-                continue;
-            }
             self.slots.clear();
             self.slots.extend(row.iter().map(|pending| pending.slot));
-            if queues.defer_or_load(queue, row[0].queue_offset, &self.slots)? {
-                continue;
-            }
-            if queue.is_batch() {
-                let slots: Vec<_> = row.iter().map(PendingEntry::batch).collect();
-                queues.put_batches(queue, &slots)?;
-            } else {
-                let units: Vec<_> = if queues.extends(queue) {
-                    row.iter().map(PendingEntry::unit).collect()
-                } else {
-                    Vec::new()
-                };
-                queues.put_with(queue, row[0].queue_offset, &self.slots, &units)?;
-                let last = &row[row.len() - 1];
-                queue.note_store_time(last.slot.end(), last.store_timestamp);
+            match put_row(queues, queue, row, &self.slots) {
+                Ok(true) => {}
+                Ok(false) => continue,
+                // Another thread has declared that the topic has batch queues.
+                Err(_) if queue.is_deleted() => continue,
+                Err(cause) => return Err(cause),
             }
             arrivals.clear();
             arrivals.extend(row.iter().map(|pending| MessageArrival {
@@ -402,6 +389,33 @@ impl Dispatcher {
         self.batch.clear();
         Ok(())
     }
+}
+
+/// Adds entries that follow each other to their queue. Returns false if they cannot be read there now.
+fn put_row(
+    queues: &ConsumeQueues,
+    queue: &Arc<ConsumeQueue>,
+    row: &[PendingEntry],
+    slots: &[RawQueueEntry],
+) -> Result<bool, DiskError> {
+    // A later record may have shown that the topic has batch queues.
+    if queue.is_deleted() || queues.defer_or_load(queue, row[0].queue_offset, slots)? {
+        return Ok(false);
+    }
+    if queue.is_batch() {
+        let slots: Vec<_> = row.iter().map(PendingEntry::batch).collect();
+        queues.put_batches(queue, &slots)?;
+    } else {
+        let units: Vec<_> = if queues.extends(queue) {
+            row.iter().map(PendingEntry::unit).collect()
+        } else {
+            Vec::new()
+        };
+        queues.put_with(queue, row[0].queue_offset, slots, &units)?;
+        let last = &row[row.len() - 1];
+        queue.note_store_time(last.slot.end(), last.store_timestamp);
+    }
+    Ok(true)
 }
 
 /// Splits entries that are sorted by queue into those that follow each other in one queue.

@@ -45,7 +45,12 @@ impl FileHandleCache {
             }
             opened => opened?,
         };
-        self.insert(key, Arc::clone(&file));
+        // A writer may have replaced the file meanwhile, and must not get the old one.
+        let mut open = lock(&self.open);
+        if let Some(newer) = open.get(key) {
+            return Ok(Arc::clone(newer));
+        }
+        open.insert(key, Arc::clone(&file));
         Ok(file)
     }
 

@@ -357,17 +357,18 @@ impl ConsumeQueues {
         synced
     }
 
-    /// Syncs the folders of the topics, and the folders that contain them.
-    fn sync_topics(&self, topics: &HashSet<SmolStr>) -> DiskResult<()> {
+    /// Syncs the folders of the topics, and the folders that contain them. Each topic comes with the kind of
+    /// its queue (true for batches), because a deletion may have changed the kind of the topic since.
+    fn sync_topics(&self, topics: &HashSet<(SmolStr, bool)>) -> DiskResult<()> {
         if topics.is_empty() {
             return Ok(());
         }
-        for topic in topics {
+        for (topic, is_batch) in topics {
             // The topic may have been deleted in the meantime.
-            self.disk.sync_deletions(&self.topic_dir(topic, self.is_batch(topic)))?;
+            self.disk.sync_deletions(&self.topic_dir(topic, *is_batch))?;
         }
         for (dir, is_batch) in [(&self.dir, false), (&self.batch_dir, true)] {
-            if topics.iter().any(|topic| self.is_batch(topic) == is_batch) {
+            if topics.iter().any(|(_, has_batches)| *has_batches == is_batch) {
                 self.disk.sync_dir(dir)?;
             }
         }
@@ -380,16 +381,20 @@ impl ConsumeQueues {
         &self,
         queue: &ConsumeQueue,
         range: Range<u64>,
-        new_in: &mut HashSet<SmolStr>,
+        new_in: &mut HashSet<(SmolStr, bool)>,
     ) -> DiskResult<()> {
         self.sync_extension(queue)?;
         let mut base = self.base(queue, range.start);
         while base < range.end {
-            match self.file(queue, base).and_then(|file| file.sync()) {
-                // The file was deleted in the meantime.
-                Err(cause) if cause.is_not_found() && base < queue.state().files.start => {}
-                synced => synced?,
-            }
+            let file = match self.file(queue, base) {
+                // The file may have expired meanwhile, or the queue may have started again.
+                Err(cause) if cause.is_not_found() => {
+                    let state = queue.state();
+                    state.files.contains(&base).then(|| self.file(queue, base)).transpose()?
+                }
+                file => Some(file?),
+            };
+            file.map_or(Ok(()), |file| file.sync())?;
             base += self.file_size(queue);
         }
         let dir = self.queue_dir(queue);
@@ -397,7 +402,7 @@ impl ConsumeQueues {
             // The range contains the start of the first file, and its directories may be new as
             // well.
             self.disk.sync_dir(&dir)?;
-            new_in.insert(queue.topic.clone());
+            new_in.insert((queue.topic.clone(), queue.is_batch()));
         } else if self.base(queue, range.end - 1) != self.base(queue, range.start) {
             self.disk.sync_dir(&dir)?;
         }

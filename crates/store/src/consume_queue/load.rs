@@ -76,8 +76,8 @@ impl ConsumeQueues {
             return Ok(());
         }
         let is_being_deleted = lock(&self.deleting).as_deref() == Some(queue.topic());
-        if is_being_deleted {
-            // The queue stays empty, because its files belong to the deleted topic.
+        if is_being_deleted || queue.is_deleted() {
+            // The queue stays empty, because the files belong to another topic of this name.
         } else if queue.is_batch() {
             self.load_batches(queue)?;
         } else {
