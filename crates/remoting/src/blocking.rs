@@ -1,8 +1,8 @@
 //! The bounded pool for handlers that may wait for the disk.
 //!
-//! A job that has begun runs to its end, so a connection that is not polled cannot block a thread. A job
-//! that waits ends with its connection. Clients take turns, and so do the connections of a client. No
-//! client gets all threads.
+//! Jobs run to their end even if their connection no longer needs the result, so a connection that
+//! is not polled cannot block a thread. Clients take turns, and so do the connections of a client.
+//! No client gets all threads.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -14,7 +14,7 @@ use skua_protocol::{Command, ResponseCode};
 
 use crate::RemotingMetrics;
 
-/// Called once, whether the job runs or is refused. It is only dropped if its connection ends.
+/// Called once, whether the job runs or is refused. Only [`BlockingPool::cancel`] drops it.
 pub(crate) type Job = Box<dyn FnOnce(JobAdmission) + Send>;
 
 pub(crate) enum JobAdmission {
@@ -232,7 +232,7 @@ impl BlockingPool {
         }
     }
 
-    /// Drops the waiting jobs of a connection that has ended, because nothing counts their memory now.
+    /// Drops the waiting jobs of a connection that has ended.
     pub(crate) fn cancel(&self, connection: ConnectionId, holder: &QuotaOwner) {
         let jobs = self.lock().remove(connection, holder);
         // The jobs may own much, so they are dropped without the lock.

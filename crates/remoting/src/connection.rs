@@ -31,7 +31,7 @@ use crate::blocking::JobAdmission;
 use crate::connection_memory::TLS_CONNECTION_BYTES;
 use crate::in_flight::{
     BlockingJob, FinishedRequest, InFlightRequest, InFlightRequests, PendingResponse,
-    ResponseContext, repeats_much,
+    ResponseContext,
 };
 use crate::link::{ConnectionHandle, wall_clock};
 use crate::other_protocol::HandoffConnection;
@@ -439,7 +439,8 @@ impl Connection {
             }
             let mut ticket = ResponseContext::new(&command, bytes, now);
             let header_len = bytes - command.body.len();
-            ticket.has_long_answer = self.lacks_answer_room && repeats_much(&command, header_len);
+            ticket.is_over_limit = self.lacks_answer_room
+                && self.limits().pools.answers.is_overrun_by(&self.peer.holder());
             // A long poll must not keep the requests that came with it.
             if self.read.batch_len > bytes + SHARED_BYTES_MAX && ticket.needs_turn() {
                 (command, _) = command.without_frame();
@@ -629,7 +630,7 @@ impl Connection {
             let (done, result) = oneshot::channel();
             let metrics = Arc::clone(&self.shared().metrics);
             let queued = QueuedRequest::new(&metrics);
-            let request_lease = self.memory.share_lease(&self.registration, &ticket);
+            let request_lease = self.memory.share_lease(&self.registration);
             let job = Box::new(move |turn: JobAdmission| {
                 drop(queued);
                 let _request_lease = request_lease;

@@ -7,14 +7,13 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use skua_protocol::command::Command;
 use skua_protocol::quota::QuotaPermit;
-use skua_protocol::record::BatchItems;
 use skua_protocol::request_code::{RequestEffect, ServerKind};
 use skua_protocol::service::{BoxFuture, ServiceOutcome};
 use skua_protocol::{RequestCode, ResponseCode};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::pool::{MemoryLease, SMALL_REQUEST_LEN_MAX};
+use crate::pool::MemoryLease;
 
 /// Requests of one connection. An empty set needs no memory until its first use, because many
 /// connections never wait for anything.
@@ -55,22 +54,8 @@ pub(crate) struct ResponseContext {
     pub permit: Option<Box<QuotaPermit>>,
     pub read_at: Instant,
     pub has_waited: bool,
-    /// See [`repeats_much`].
-    pub has_long_answer: bool,
-}
-
-/// Whether the answer to a send may be long, because it has an id for each message, and can repeat
-/// properties.
-pub(crate) fn repeats_much(request: &Command, header_len: usize) -> bool {
-    const MESSAGE_ID_LEN: usize = 32;
-    let is_batch = request.code == RequestCode::SendBatchMessage as i32
-        || ["m", "batch"]
-            .iter()
-            .filter_map(|name| request.fields.get(name))
-            .any(|it| it != "false");
-    header_len > SMALL_REQUEST_LEN_MAX
-        || is_batch
-            && BatchItems::new(&request.body).nth(SMALL_REQUEST_LEN_MAX / MESSAGE_ID_LEN).is_some()
+    /// The sender has [overrun](crate::pool::MemoryPool::is_overrun_by) the pool of answers.
+    pub is_over_limit: bool,
 }
 
 impl ResponseContext {
@@ -78,7 +63,7 @@ impl ResponseContext {
         let Command { code, opaque, .. } = *request;
         let one_way = request.is_one_way();
         let field_count = request.fields.len();
-        let (permit, has_waited, has_long_answer) = (None, false, false);
+        let (permit, has_waited, is_over_limit) = (None, false, false);
         Self {
             code,
             opaque,
@@ -88,13 +73,13 @@ impl ResponseContext {
             permit,
             read_at,
             has_waited,
-            has_long_answer,
+            is_over_limit,
         }
     }
 
     /// True if the request is served only when the pool of answers has room for its sender.
     pub(crate) fn waits_for_turn(&self) -> bool {
-        self.needs_turn() || self.has_long_answer && !self.one_way
+        self.needs_turn() || self.is_over_limit && !self.one_way
     }
 
     /// True if the request hides messages from other consumers, also if nobody reads its answer.

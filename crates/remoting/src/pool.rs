@@ -253,8 +253,21 @@ impl MemoryPool {
             let (all, most) = self.holders.taken_and_own(largest);
             // A new connection counts for its address until a signature shows its user. So the largest
             // client can get headroom too, again and again, and only a wait closes its slow connections.
-            all - most <= self.headroom.min(most) && most <= 2 * self.limit
+            all - most <= self.headroom.min(most) && !self.is_overrun()
         })
+    }
+
+    /// Whether the pool is far above its limit. That can happen, because some bytes are counted only when
+    /// they exist.
+    fn is_overrun(&self) -> bool {
+        self.held() > 2 * self.limit + self.headroom
+    }
+
+    /// Whether `holder` may have overrun the pool. Even its requests with short answers must wait then,
+    /// because many of them are long together. An address may stand for any user.
+    pub(crate) fn is_overrun_by(&self, holder: &QuotaOwner) -> bool {
+        let is_address = matches!(holder, QuotaOwner::Address(_));
+        self.is_overrun() && (is_address || lock(&self.largest).as_ref() == Some(holder))
     }
 
     fn release(&self, bytes: u64) {

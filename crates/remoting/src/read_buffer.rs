@@ -17,7 +17,7 @@ use crate::pool::SMALL_REQUEST_LEN_MAX;
 use crate::proxy_protocol;
 
 /// Frames up to this length are read through the buffer of the thread.
-const SCRATCH_LEN: usize = 128 * 1024;
+pub(crate) const SCRATCH_LEN: usize = 128 * 1024;
 /// The most bytes of one read, unless a longer frame has begun. Then other connections get their
 /// turn, even if this client never stops sending.
 const READ_CHUNK_BYTES: usize = 64 * 1024;

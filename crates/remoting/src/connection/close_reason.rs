@@ -74,7 +74,9 @@ impl Connection {
         self.set_paused(false);
         self.show_buffered(0);
         self.shared().end_handshake(self.link());
-        if self.blocking_started > 0 || self.deferred.is_some() {
+        if !self.memory.leave_to_jobs(&self.registration, self.blocking_started) {
+            let client = self.peer.remote_addr();
+            skua_coverage::warn!(%client, "the waiting requests of a closed connection are dropped, because the pool for long requests is full");
             // Jobs count for the address until a signature has shown the user.
             for holder in [self.peer.holder(), QuotaOwner::at(self.peer.remote_addr().ip())] {
                 for pool in [&self.shared().blocking, &self.shared().reports] {

@@ -13,6 +13,7 @@ use crate::in_flight::ResponseContext;
 use crate::pool::{
     BlockedOn, ConnectionStalled, MemoryLease, MemoryPools, SMALL_REQUEST_LEN_MAX, StallDetector,
 };
+use crate::read_buffer::SCRATCH_LEN;
 use crate::shared::ConnectionRegistration;
 
 /// The longest request with a filter: its expression, and the rest of its header.
@@ -183,13 +184,19 @@ impl ConnectionMemory {
         }
     }
 
-    /// Lets a long request count until the result is dropped, also if the connection ends before that.
-    pub(crate) fn share_lease(
-        &mut self,
-        of: &ConnectionRegistration,
-        ticket: &ResponseContext,
-    ) -> Option<SharedLease> {
-        is_long(ticket).then(|| self.leases(&of.shared.limits.pools).long_requests.clone())
+    /// The lease for a job. It counts the job's request after the end of the connection.
+    pub(crate) fn share_lease(&mut self, of: &ConnectionRegistration) -> SharedLease {
+        self.leases(&of.shared.limits.pools).long_requests.clone()
+    }
+
+    /// Counts the requests of the `jobs` that outlive the connection, such as one-way sends. Returns false
+    /// if the pool has no room for them.
+    pub(crate) fn leave_to_jobs(&mut self, of: &ConnectionRegistration, jobs: usize) -> bool {
+        let Some(leases) = self.leases.as_ref().filter(|_| jobs > 0) else { return true };
+        // A short request can keep all bytes of its read in memory.
+        let bytes = self.long_bytes + (jobs * SCRATCH_LEN) as u64;
+        lock(&leases.long_requests).set_for(bytes, || of.holder());
+        !of.shared.limits.pools.long_requests.is_full()
     }
 
     pub(crate) fn release(&mut self, ticket: &ResponseContext) {
