@@ -271,7 +271,12 @@ pub(super) async fn answer_of(mut outcome: ServiceOutcome) -> Command {
             ServiceOutcome::Reply(answer) => return answer,
             ServiceOutcome::Later(answer) => return answer.await,
             ServiceOutcome::Blocking(work) => {
-                let _place = BLOCKING_PERMITS.acquire().await;
+                let place = BLOCKING_PERMITS.acquire().await;
+                // The work keeps its place even if the client hangs up.
+                let work = move || {
+                    let _place = place;
+                    work()
+                };
                 match tokio::task::spawn_blocking(work).await {
                     Ok(outcome) => outcome,
                     Err(error) => {
