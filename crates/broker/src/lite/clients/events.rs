@@ -125,6 +125,10 @@ impl LiteClients {
         if self.count_subscribers(queue, limit) <= limit {
             return self.dispatch_now(group, queue, except, at);
         }
+        // An entry counts for nobody, so only a lite topic that exists may have one.
+        if at.broker.max_offset(queue) == 0 {
+            return;
+        }
         let (parent, task) =
             (parent_of(queue).unwrap_or_default(), DeferredTask::Event(queue.into()));
         let only = self.deferred.insert(parent.into(), task, group.map(Name::from));
