@@ -150,12 +150,12 @@ impl LiteTopics<'_> {
     ) -> Result<T, RequestError> {
         let time = || self.clock.monotonic(self.clock.catch_up());
         self.with_lite(now, |clients, at| {
-            let (mut limiter, begun) = (lock(&self.lite.lock_time), time());
-            if let Some(wait_ms) = limiter.wait_ms(user, begun) {
+            let (mut limiter, start) = (lock(&self.lite.lock_time), time());
+            if let Some(wait_ms) = limiter.wait_ms(user, start) {
                 return Err(RequestError::LiteRateLimited { user: user.clone(), wait_ms });
             }
             let out = change(clients, at);
-            limiter.record(user, begun, time());
+            limiter.record(user, start, time());
             Ok(out)
         })
     }

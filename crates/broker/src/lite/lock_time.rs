@@ -24,12 +24,12 @@ impl LockTimeLimiter {
         Some(self.full_at.get(user)?.since(now) - BURST_WINDOW_MS).filter(|ms| *ms > 0)
     }
 
-    /// The user has held the lock from `begun` until `now`.
-    pub(crate) fn record(&mut self, user: &QuotaOwner, begun: Millis, now: Millis) {
-        if now > begun {
-            self.full_at.retain(|_, at| *at > begun);
-            let full_at = self.full_at.entry(user.clone()).or_insert(begun);
-            *full_at = full_at.plus(now.since(begun) * DUTY_CYCLE_DIVISOR);
+    /// The user has held the lock from `start` until `now`.
+    pub(crate) fn record(&mut self, user: &QuotaOwner, start: Millis, now: Millis) {
+        if now > start {
+            self.full_at.retain(|_, at| *at > start);
+            let full_at = self.full_at.entry(user.clone()).or_insert(start);
+            *full_at = full_at.plus(now.since(start) * DUTY_CYCLE_DIVISOR);
         }
     }
 }

@@ -139,8 +139,8 @@ impl AuthorizingService {
     }
 }
 
-/// What access control needs of a send. Few sends wait before they are stored, so a copy of each request
-/// would not pay.
+/// The fields of a send that access control checks again. A copy of the whole request would cost too much,
+/// because few sends wait before they are stored.
 struct AcceptedSend {
     code: RequestCode,
     fields: [(&'static str, Option<SmolStr>); 3],

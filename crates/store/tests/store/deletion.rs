@@ -27,7 +27,7 @@ fn read_topic(store: &Store, random: &mut Random) {
     }
 }
 
-/// What the threads of a master do with a topic, also while no table has it.
+/// Does one random operation of a master. A master also does these for a topic that is in no table.
 fn use_topic(store: &Store, random: &mut Random) {
     let queue = random.below(QUEUES) as u32;
     match random.below(12) {
