@@ -125,7 +125,7 @@ impl Endpoint {
             let start = |it| self.start(caller, &client, at(&it), Command::request(&ack(&it)));
             checked.push(in_flight.and_then(start).map(|outcome| started.push(outcome)));
         }
-        let mut answers = self.finish_all(started).await.into_iter();
+        let mut answers = self.finish_all(&client, started).await.into_iter();
         let mut entries = Vec::with_capacity(checked.len());
         for (entry, checked) in request.entries.into_iter().zip(checked) {
             let done = checked.and_then(|()| check_ack(&answers.next().expect("it was started")));

@@ -240,9 +240,9 @@ impl BrokerBackend for LocalBroker {
     ) -> BoxFuture<Result<Option<TopicRoute>, Command>> {
         let outcome = self.ask(Destination::Any, question, self.runtime.now());
         let (runtime, broker) = (self.runtime.clone(), self.name.clone());
-        let new = self.queues_of_new_topics;
+        let (own, new) = (self.own.clone(), self.queues_of_new_topics);
         Box::pin(async move {
-            let answer = finish(&*runtime, outcome).await;
+            let answer = finish(&*runtime, &*own, outcome).await;
             if answer.code == ResponseCode::TopicNotExist as i32 {
                 let queues =
                     |count| BrokerQueues::new(broker, (count, count), PERM_READ | PERM_WRITE);

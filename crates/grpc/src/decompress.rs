@@ -6,6 +6,7 @@ use std::task::Poll;
 
 use futures_util::{Stream, StreamExt, stream};
 use skua_protocol::Command;
+use skua_protocol::quota::QuotaOwner;
 use skua_protocol::record::{FLAG_COMPRESSED, Message as Stored};
 use skua_protocol::service::ServiceOutcome;
 use tokio::sync::oneshot;
@@ -15,6 +16,7 @@ use crate::endpoint::Endpoint;
 use crate::handle::ReceiptHandle;
 use crate::message::deliver;
 use crate::proto::{Message, Resource};
+use crate::runtime::LimitedWork;
 
 /// Shorter bodies are opened at once.
 const INLINE_DECOMPRESS_LEN_MAX: usize = 64 << 10;
@@ -27,6 +29,7 @@ impl Endpoint {
     /// nobody reads needs no more memory than the stored messages.
     pub(crate) fn open_each<T: Send + 'static>(
         self: &Arc<Self>,
+        owner: QuotaOwner,
         [first, last]: [T; 2],
         messages: Vec<(Stored, Option<ReceiptHandle>)>,
         topic: Resource,
@@ -45,14 +48,15 @@ impl Endpoint {
         });
         let endpoint = self.clone();
         let opened = stream::iter(messages).then(move |(stored, handle)| {
-            let (endpoint, topic) = (endpoint.clone(), topic.clone());
-            async move { endpoint.open(stored, topic, handle).await.map(content) }
+            let (endpoint, owner, topic) = (endpoint.clone(), owner.clone(), topic.clone());
+            async move { endpoint.open(owner, stored, topic, handle).await.map(content) }
         });
         Box::pin(stream::iter([Ok(first)]).chain(opened).chain(end))
     }
 
     async fn open(
         &self,
+        owner: QuotaOwner,
         stored: Stored,
         topic: Resource,
         handle: Option<ReceiptHandle>,
@@ -62,7 +66,7 @@ impl Endpoint {
         {
             return Ok(deliver(&stored, topic, handle.as_ref(), body_max));
         }
-        let permit = self.opening.clone().acquire_owned().await;
+        let permit = self.runtime.permit(LimitedWork::Decompression, owner.clone()).await;
         let (send, opened) = oneshot::channel();
         let work = move || {
             // The call may have ended.
@@ -70,7 +74,7 @@ impl Endpoint {
             drop(permit);
             ServiceOutcome::Reply(Command::success())
         };
-        self.runtime.blocking(Box::new(work)).await;
+        self.runtime.blocking(owner, Box::new(work)).await;
         opened.await.map_err(|_| Status::resource_exhausted("too many requests wait for the disk"))
     }
 }

@@ -18,7 +18,6 @@ use skua_protocol::request::{
 use skua_protocol::service::{BoxFuture, Peer, ServiceOutcome};
 use skua_protocol::{Command, Millis, json};
 use smallvec::SmallVec;
-use tokio::sync::Semaphore;
 
 use crate::brokers::{BrokerBackend, Destination, RequiredTopicInfo};
 use crate::call_metrics::CallMetrics;
@@ -31,9 +30,6 @@ use crate::metadata_cache::{
 };
 use crate::proto::{Code, Endpoints, MessageQueue, Resource};
 use crate::runtime::{GrpcRuntime, finish};
-
-/// Long bodies that are opened at a time. The threads for this also read the disk.
-const CONCURRENT_DECOMPRESSIONS_MAX: usize = 4;
 
 /// Bytes that a request to another server needs without its fields and its body: the state of its
 /// call, and a short answer.
@@ -117,8 +113,6 @@ pub struct Endpoint {
     forgotten: Mutex<Vec<Arc<Client>>>,
     /// The renewals at each broker. An entry is dead when its task has ended.
     renewals: Mutex<HashMap<String, Weak<ReceiptRenewals>>>,
-    /// Places for long bodies that are opened.
-    pub(crate) opening: Arc<Semaphore>,
     /// Calls that were answered.
     pub calls: CallMetrics,
 }
@@ -150,7 +144,6 @@ impl Endpoint {
             clients: RwLock::default(),
             forgotten: Mutex::default(),
             renewals: Mutex::default(),
-            opening: Arc::new(Semaphore::new(CONCURRENT_DECOMPRESSIONS_MAX)),
             calls: CallMetrics::default(),
         })
     }
@@ -261,19 +254,26 @@ impl Endpoint {
         self.brokers.serve(to, &peer, request, self.runtime.now())
     }
 
-    pub(crate) fn finish(&self, outcome: ServiceOutcome) -> impl Future<Output = Command> {
-        finish(&*self.runtime, outcome)
+    pub(crate) fn finish<'a>(
+        &'a self,
+        client: &'a Client,
+        outcome: ServiceOutcome,
+    ) -> impl Future<Output = Command> {
+        finish(&*self.runtime, client, outcome)
     }
 
     /// Waits for all answers at the same time.
     pub(crate) async fn finish_all(
         &self,
+        client: &Client,
         outcomes: InlineVec<ServiceOutcome>,
     ) -> InlineVec<Command> {
         match outcomes.into_inner() {
             Ok([ServiceOutcome::Reply(answer)]) => SmallVec::from_buf([answer]),
-            Ok([only]) => SmallVec::from_buf([self.finish(only).await]),
-            Err(all) => join_all(all.into_iter().map(|outcome| self.finish(outcome))).await.into(),
+            Ok([only]) => SmallVec::from_buf([self.finish(client, only).await]),
+            Err(all) => {
+                join_all(all.into_iter().map(|outcome| self.finish(client, outcome))).await.into()
+            }
         }
     }
 
@@ -285,7 +285,7 @@ impl Endpoint {
         request: Command,
     ) -> Result<Command, GrpcError> {
         let outcome = self.start(caller, client, to, request)?;
-        Ok(self.finish(outcome).await)
+        Ok(self.finish(client, outcome).await)
     }
 
     /// Like [`call`](Self::call), with typed headers. Any response code except SUCCESS is an error.
@@ -314,7 +314,7 @@ impl Endpoint {
         let start =
             |name: &Arc<str>| self.start(caller, client, Destination::Named(name), request.clone());
         let started = brokers.iter().map(start).collect::<Result<_, _>>()?;
-        Ok(self.finish_all(started).await)
+        Ok(self.finish_all(client, started).await)
     }
 
     /// A request that the client has not sent, but that the endpoint needs to serve it. It may come after
@@ -326,7 +326,7 @@ impl Endpoint {
         request: Command,
     ) -> Command {
         let request = self.identify(client, request);
-        self.finish(self.brokers.ask(to, request, self.runtime.now())).await
+        self.finish(client, self.brokers.ask(to, request, self.runtime.now())).await
     }
 
     /// The name of the broker that a client has chosen a queue of.
@@ -533,6 +533,7 @@ pub(crate) mod tests {
     use futures_util::FutureExt;
     use skua_protocol::Millis;
     use skua_protocol::command::Language;
+    use skua_protocol::quota::QuotaOwner;
     use skua_protocol::service::{ConnectionId, Service};
 
     use super::*;
@@ -550,6 +551,7 @@ pub(crate) mod tests {
 
         fn blocking(
             &self,
+            _: QuotaOwner,
             work: Box<dyn FnOnce() -> ServiceOutcome + Send>,
         ) -> BoxFuture<Option<ServiceOutcome>> {
             Box::pin(std::future::ready(Some(work())))

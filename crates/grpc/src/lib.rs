@@ -49,5 +49,5 @@ pub use endpoint::{Endpoint, EndpointOptions, GrpcAuthorizer};
 pub use error::GrpcError;
 pub use memory::{CallMemory, MemoryReservation};
 pub use message::MessageLimits;
-pub use runtime::GrpcRuntime;
+pub use runtime::{GrpcRuntime, LimitedWork};
 pub use services::{RetainedBytes, ServiceRouter, delivers_messages, is_long_lived, request_max};

@@ -8,6 +8,7 @@ use skua_protocol::request::{
     GetMaxOffset, GetMinOffset, PULL_SUBSCRIPTION, PULL_SUSPEND, PullMessage, PullMessageResponse,
     QueryConsumerOffset, SearchOffsetByTimestamp, UpdateConsumerOffset,
 };
+use skua_protocol::service::Peer;
 use skua_protocol::{Command, ResponseCode, TopicQueue};
 
 use crate::brokers::Destination;
@@ -103,8 +104,8 @@ impl Endpoint {
         let code = status.code;
         let next = Content::NextOffset(header.next_begin_offset);
         let ends = [Content::Status(status), next].map(pulled);
-        let contents = self.open_each(ends, messages, resource, |message| Pulled {
-            content: Some(Content::Message(message)),
+        let contents = self.open_each(client.holder(), ends, messages, resource, |message| {
+            Pulled { content: Some(Content::Message(message)) }
         });
         Ok((contents, answer.body.len(), code))
     }

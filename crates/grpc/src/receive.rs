@@ -17,7 +17,7 @@ use skua_protocol::record::Message as Stored;
 use skua_protocol::request::{
     PopLiteMessage, PopLiteMessageResponse, PopMessage, PopMessageResponse,
 };
-use skua_protocol::service::ServiceOutcome;
+use skua_protocol::service::{Peer, ServiceOutcome};
 use skua_protocol::{Command, Millis, ResponseCode};
 use tokio::sync::oneshot;
 
@@ -31,7 +31,7 @@ use crate::message::{duration_ms, timestamp};
 use crate::proto::receive_message_response::Content;
 use crate::proto::{Code, ReceiveMessageRequest, ReceiveMessageResponse, Resource, Status};
 use crate::route::ANY_QUEUE_ID;
-use crate::runtime::too_busy;
+use crate::runtime::{LimitedWork, too_busy};
 use crate::subscriptions::{assumed, filter};
 
 const BATCH_SIZE_MAX: i32 = 32;
@@ -213,21 +213,27 @@ impl Endpoint {
     ) -> Command {
         let is_elsewhere = self.brokers.is_remote();
         if !is_elsewhere && !matches!(outcome, ServiceOutcome::Blocking(_)) {
-            return self.finish(outcome).await;
+            return self.finish(client, outcome).await;
         }
-        let place = if is_elsewhere { None } else { Some(self.runtime.place_for_messages().await) };
+        let permit = if is_elsewhere {
+            None
+        } else {
+            Some(self.runtime.permit(LimitedWork::Read, client.holder()).await)
+        };
         // Dropping the call ends neither the work of a thread nor the request at another server, so it goes
         // on apart.
         let (send, receive) = oneshot::channel();
-        let (endpoint, client, pop) = (self.clone(), client.clone(), pop.clone());
+        let (endpoint, receiver, pop) = (self.clone(), client.clone(), pop.clone());
         self.runtime.spawn(Box::pin(async move {
             let mut outcome = outcome;
             let outcome = loop {
                 outcome = match outcome {
-                    ServiceOutcome::Blocking(work) => match endpoint.runtime.blocking(work).await {
-                        Some(outcome) => outcome,
-                        None => break ServiceOutcome::Reply(too_busy()),
-                    },
+                    ServiceOutcome::Blocking(work) => {
+                        match endpoint.runtime.blocking(receiver.holder(), work).await {
+                            Some(outcome) => outcome,
+                            None => break ServiceOutcome::Reply(too_busy()),
+                        }
+                    }
                     ServiceOutcome::Later(answer) if is_elsewhere => {
                         ServiceOutcome::Reply(answer.await)
                     }
@@ -237,13 +243,13 @@ impl Endpoint {
             if let Err(ServiceOutcome::Reply(answer)) = send.send(outcome)
                 && let Ok(messages) = endpoint.messages(&pop, &answer)
             {
-                endpoint.give_back_unseen(&client, &pop, messages);
+                endpoint.give_back_unseen(&receiver, &pop, messages);
             }
         }));
         let received = receive.await;
-        drop(place);
+        drop(permit);
         match received {
-            Ok(outcome) => self.finish(outcome).await,
+            Ok(outcome) => self.finish(client, outcome).await,
             Err(_) => Command::error(ResponseCode::SystemError, "this server is stopping"),
         }
     }
@@ -356,9 +362,10 @@ impl Endpoint {
         let ends = [Content::Status(status), Content::DeliveryTimestamp(timestamp(now))];
         let ends = ends.map(|content| ReceiveMessageResponse { content: Some(content) });
         let resource = pop.resource.clone();
-        delivery.answers = self.open_each(ends, wanted, resource, |message| {
-            ReceiveMessageResponse { content: Some(Content::Message(message)) }
-        });
+        delivery.answers =
+            self.open_each(delivery.client.holder(), ends, wanted, resource, |message| {
+                ReceiveMessageResponse { content: Some(Content::Message(message)) }
+            });
         delivery
     }
 }

@@ -69,7 +69,7 @@ impl Endpoint {
                     prefetch();
                     ServiceOutcome::Reply(Command::success())
                 });
-                GrpcError::check(&self.finish(ServiceOutcome::Blocking(work)).await)?;
+                GrpcError::check(&self.finish(&client, ServiceOutcome::Blocking(work)).await)?;
             }
         }
         // All are stored, in order, before any answer is waited for: one flush does for them.
@@ -88,12 +88,12 @@ impl Endpoint {
             };
             let is_ordered = matches!(to, Destination::Named(_));
             started.push(if is_ordered && may_overtake {
-                ServiceOutcome::Reply(self.finish(outcome).await)
+                ServiceOutcome::Reply(self.finish(&client, outcome).await)
             } else {
                 outcome
             });
         }
-        let answers = self.finish_all(started).await;
+        let answers = self.finish_all(&client, started).await;
         let entry = |(nth, message): (usize, &mut Message)| {
             let answer = answers.get(nth).ok_or_else(|| unsent.clone().expect("it ended the loop"));
             let entry = answer.and_then(|answer| self.sent(message, answer, &name));

@@ -12,6 +12,7 @@ use std::task::{Context, Waker};
 use futures_util::{FutureExt, StreamExt};
 use skua_protocol::body::{ConsumerListResponse, SubscriptionGroupConfig};
 use skua_protocol::command::Language;
+use skua_protocol::quota::QuotaOwner;
 use skua_protocol::record::{NewRecord, stamp};
 use skua_protocol::request::{
     AckMessage, ChangeMessageInvisibleTime, ChangeMessageInvisibleTimeResponse, CheckReceipt,
@@ -77,6 +78,7 @@ impl GrpcRuntime for SimRuntime {
 
     fn blocking(
         &self,
+        _: QuotaOwner,
         work: Box<dyn FnOnce() -> ServiceOutcome + Send>,
     ) -> BoxFuture<Option<ServiceOutcome>> {
         Box::pin(std::future::ready(Some(work())))

@@ -56,7 +56,8 @@ pub struct ToleratedUse {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct AccessReport {
-    /// `off`, `reports` or `on`.
+    /// `off`, `reports` or `on`. A name server says `learned` if it has no account in its file, and
+    /// believes the first broker that has shown one.
     pub access_control: String,
     /// The authority of the server's own certificate.
     pub authority: Option<String>,

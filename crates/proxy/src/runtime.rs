@@ -2,33 +2,39 @@
 
 use std::sync::Arc;
 
-use skua_grpc::GrpcRuntime;
+use skua_grpc::{GrpcRuntime, LimitedWork};
 use skua_node::Runtime;
 use skua_protocol::Millis;
+use skua_protocol::quota::{FairQuota, QuotaOwner};
 use skua_protocol::service::{BoxFuture, ServiceOutcome};
-use tokio::sync::Semaphore;
+use skua_remoting::FairSemaphore;
 
 /// Calls that wait for a thread that may wait for the disk.
-const QUEUED_BLOCKING_CALLS_MAX: usize = 4_096;
+const QUEUED_BLOCKING_CALLS_MAX: u64 = 4_096;
+/// Long bodies that are opened at a time. The threads for this also read the disk.
+const CONCURRENT_DECOMPRESSIONS_MAX: usize = 4;
 
 /// The clock, tasks and threads of this process.
 pub(crate) struct EndpointRuntime {
     runtime: Runtime,
-    threads: Arc<Semaphore>,
-    places_for_messages: Arc<Semaphore>,
-    /// Each blocking call that waits or runs has a clone.
-    waiting: Arc<()>,
+    threads: FairSemaphore,
+    reads: FairSemaphore,
+    decompressions: FairSemaphore,
+    /// Counts the blocking calls that wait or run.
+    blocking_calls: FairQuota,
 }
 
 impl EndpointRuntime {
     pub(crate) fn new(runtime: &Runtime) -> Arc<Self> {
-        let count = runtime.system().memory().disk_threads();
-        let [threads, places_for_messages] = [count; 2].map(Semaphore::new).map(Arc::new);
+        // One user may have all permits but one.
+        let semaphore = |permits: usize| FairSemaphore::new(permits, (permits - 1).max(1));
+        let disk_threads = runtime.system().memory().disk_threads();
         Arc::new(Self {
             runtime: runtime.clone(),
-            threads,
-            places_for_messages,
-            waiting: Arc::default(),
+            threads: semaphore(disk_threads),
+            reads: semaphore(disk_threads),
+            decompressions: semaphore(CONCURRENT_DECOMPRESSIONS_MAX),
+            blocking_calls: FairQuota::default(),
         })
     }
 }
@@ -42,25 +48,29 @@ impl GrpcRuntime for EndpointRuntime {
         self.runtime.detach(task);
     }
 
-    fn place_for_messages(&self) -> BoxFuture<Box<dyn Send>> {
-        let places = self.places_for_messages.clone();
-        Box::pin(async move { Box::new(places.acquire_owned().await) as _ })
+    fn permit(&self, work: LimitedWork, owner: QuotaOwner) -> BoxFuture<Box<dyn Send>> {
+        let permit = match work {
+            LimitedWork::Read => self.reads.acquire(owner),
+            LimitedWork::Decompression => self.decompressions.acquire(owner),
+        };
+        Box::pin(async move { Box::new(permit.await) as _ })
     }
 
     fn blocking(
         &self,
+        owner: QuotaOwner,
         work: Box<dyn FnOnce() -> ServiceOutcome + Send>,
     ) -> BoxFuture<Option<ServiceOutcome>> {
-        let (threads, place) = (self.threads.clone(), self.waiting.clone());
-        let runtime = self.runtime.clone();
+        if !self.blocking_calls.has_room(QUEUED_BLOCKING_CALLS_MAX, &owner, 1) {
+            return Box::pin(std::future::ready(None));
+        }
+        let counted = self.blocking_calls.take(owner.clone(), 1);
+        let (thread, runtime) = (self.threads.acquire(owner), self.runtime.clone());
         Box::pin(async move {
-            if Arc::strong_count(&place) - 1 > QUEUED_BLOCKING_CALLS_MAX {
-                return None;
-            }
-            let thread = threads.acquire_owned().await.ok()?;
+            let thread = thread.await;
             let work = move |_: &Runtime| {
                 let outcome = work();
-                drop((thread, place));
+                drop((thread, counted));
                 outcome
             };
             runtime.spawn_blocking(work).await.ok()

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use prost::Message;
 use skua_grpc::proto::{QueryRouteRequest, Resource, SERVICE_NAME};
 use skua_grpc::{Endpoint, EndpointOptions, GrpcRuntime, LocalBroker, MessageLimits};
+use skua_protocol::quota::QuotaOwner;
 use skua_protocol::service::{BoxFuture, ConnectionId, Peer, Service, ServiceOutcome};
 use skua_protocol::{Command, Millis};
 use skua_remoting::tls::{ServerTls, ServerTlsOptions, TlsMode};
@@ -37,6 +38,7 @@ impl GrpcRuntime for Silent {
 
     fn blocking(
         &self,
+        _: QuotaOwner,
         work: Box<dyn FnOnce() -> ServiceOutcome + Send>,
     ) -> BoxFuture<Option<ServiceOutcome>> {
         Box::pin(std::future::ready(Some(work())))

@@ -13,6 +13,7 @@ mod connection;
 pub mod connection_memory;
 pub mod descriptors;
 mod dial;
+mod fair_semaphore;
 mod in_flight;
 mod limits;
 mod link;
@@ -31,6 +32,7 @@ pub use client::{
     CallError, Client, ClientOptions, ProxiedClient, RpcHook, ServerCheck, read_answer,
 };
 pub use dial::{DEAD_PEER_TIMEOUT, DialError, dial, keep_alive};
+pub use fair_semaphore::{FairPermit, FairSemaphore};
 pub(crate) use limits::PROGRESS_BYTES;
 pub use limits::TransportLimits;
 pub use link::{canonical, wall_clock};

@@ -177,7 +177,8 @@ impl Endpoint {
     /// that it got here. The broker of such a message knows this.
     async fn has_moved(&self, client: &Arc<Client>, in_flight: &InFlightMessage) -> bool {
         let to = Destination::Named(&in_flight.handle.broker);
-        self.finish(self.serve(to, client, unregistration(client, Some(&in_flight.group)))).await;
+        self.finish(client, self.serve(to, client, unregistration(client, Some(&in_flight.group))))
+            .await;
         let list = GetConsumerListByGroup {
             consumer_group: in_flight.group.as_str().into(),
             with_popping: Some(true),
@@ -306,7 +307,7 @@ impl Endpoint {
         let start =
             |broker: &Arc<str>| self.serve(Destination::Named(broker), client, request.clone());
         let started = brokers.iter().map(start).collect();
-        self.finish_all(started).await;
+        self.finish_all(client, started).await;
     }
 }
 

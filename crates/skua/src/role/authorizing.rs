@@ -1,7 +1,7 @@
 //! Puts access control in front of a server role. The role never gets a refused request.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::task::Poll;
 
 use bytes::BytesMut;
@@ -16,14 +16,14 @@ use skua_protocol::quota::QuotaOwner;
 use skua_protocol::request::{Vouch, VouchResponse};
 use skua_protocol::service::{ConnectionId, Peer, Prefetch, Service, ServiceOutcome};
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, frame};
+use skua_remoting::FairSemaphore;
 use smol_str::SmolStr;
-use tokio::sync::Semaphore;
 
 use super::user_peer::{HeartbeatPasswords, UserPeer};
 use crate::clock;
 
 /// Limits how many requests that had to wait here use the disk at the same time.
-static BLOCKING_PERMITS: Semaphore = Semaphore::const_new(2);
+static BLOCKING_PERMITS: LazyLock<FairSemaphore> = LazyLock::new(|| FairSemaphore::new(2, 1));
 
 pub(crate) struct AuthorizingService {
     broker: Arc<Broker>,
@@ -239,7 +239,7 @@ impl Service for AuthorizingService {
                     let outcome = self.decide(&peer, request, true, clock::now());
                     // This is no round of the connection's.
                     self.service.round_ended();
-                    answer_of(outcome).await
+                    answer_of(&*peer, outcome).await
                 }))
             }
             ThrottleDecision::Never => {
@@ -265,19 +265,13 @@ impl Service for AuthorizingService {
 }
 
 /// Finishes a request that is not served on its connection's turn.
-pub(super) async fn answer_of(mut outcome: ServiceOutcome) -> Command {
+pub(super) async fn answer_of(peer: &dyn Peer, mut outcome: ServiceOutcome) -> Command {
     loop {
         outcome = match outcome {
             ServiceOutcome::Reply(answer) => return answer,
             ServiceOutcome::Later(answer) => return answer.await,
             ServiceOutcome::Blocking(work) => {
-                let place = BLOCKING_PERMITS.acquire().await;
-                // The work keeps its place even if the client hangs up.
-                let work = move || {
-                    let _place = place;
-                    work()
-                };
-                match tokio::task::spawn_blocking(work).await {
+                match BLOCKING_PERMITS.run_blocking(peer.holder(), work).await {
                     Ok(outcome) => outcome,
                     Err(error) => {
                         return Command::error(ResponseCode::SystemError, error.to_string());
@@ -337,8 +331,10 @@ fn vouch(authorizer: &Authorizer, request: &Command, peer: &dyn Peer, now: Milli
     };
     let mut cause = None;
     // Tools send new passwords to each registered broker, so a stranger must not register meanwhile.
-    let is_of_brokers = RequestCode::from_i32(came.code).is_some_and(RequestCode::is_from_brokers);
-    if authorizer.only_reports() && !is_of_brokers && matches!(signer, "other" | "nobody") {
+    let is_protected = RequestCode::from_i32(came.code).is_some_and(|code| {
+        code.is_from_brokers() || matches!(code.right(), RequiredPermission::Users(_))
+    });
+    if authorizer.only_reports() && !is_protected && matches!(signer, "other" | "nobody") {
         let what = RequestCode::from_i32(came.code).map_or("UNKNOWN", RequestCode::name);
         if authorizer.tolerate(Err(AuthError::AtNameServer(what)), user, from).is_ok() {
             signer = "tolerated";

@@ -12,10 +12,11 @@ use skua_protocol::Millis;
 use skua_protocol::memory::MemoryBudget;
 use skua_protocol::quota::{QuotaOwner, may_take};
 use skua_protocol::sync::lock;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use skua_remoting::{FairPermit, FairSemaphore};
 
 /// Questions at the same time: for accounts that were right lately, and as many for all others.
 const CONCURRENT_CHECKS_MAX: usize = 16;
+const CHECKS_PER_ADDRESS_MAX: usize = 12;
 /// Bytes of the changes that wait for a question or its answer, if the process has much memory.
 const WAITING_BYTES_MAX: u64 = 64 << 20;
 /// The memory that a change needs besides its frame.
@@ -30,8 +31,8 @@ pub(crate) type SenderKey = (IpAddr, String);
 
 pub(crate) struct AuthCheckLimiter {
     bytes_max: u64,
-    of_known: Semaphore,
-    of_others: Semaphore,
+    of_known: FairSemaphore,
+    of_others: FairSemaphore,
     state: Mutex<LimiterState>,
 }
 
@@ -45,15 +46,15 @@ struct LimiterState {
 impl AuthCheckLimiter {
     pub(crate) fn new(budget: MemoryBudget) -> Self {
         let bytes_max = WAITING_BYTES_MAX.min(budget.long_requests() as u64);
-        let (of_known, of_others) =
-            (Semaphore::new(CONCURRENT_CHECKS_MAX), Semaphore::new(CONCURRENT_CHECKS_MAX));
+        let [of_known, of_others] =
+            [(); 2].map(|()| FairSemaphore::new(CONCURRENT_CHECKS_MAX, CHECKS_PER_ADDRESS_MAX));
         Self { bytes_max, of_known, of_others, state: Mutex::default() }
     }
 }
 
 /// The turn of a change.
 pub(crate) struct AuthCheckPermit<'a> {
-    _asks: SemaphorePermit<'a>,
+    _asks: FairPermit,
     _waits: WaitingBytesGuard<'a>,
 }
 
@@ -114,7 +115,7 @@ impl AuthCheckLimiter {
             state.right.get(sender).is_some_and(|at| now.since(*at).abs() < VERIFIED_ACCOUNT_TTL_MS)
         };
         let places = if is_known { &self.of_known } else { &self.of_others };
-        let asks = places.acquire().await.map_err(|error| error.to_string())?;
+        let asks = places.acquire(QuotaOwner::at(sender.0)).await;
         Ok(AuthCheckPermit { _asks: asks, _waits: waits })
     }
 
@@ -150,11 +151,13 @@ mod tests {
     fn accounts_that_were_right_do_not_wait_for_strangers() {
         let checks = AuthCheckLimiter::new(MemoryBudget::UNLIMITED);
         let turn = |sender| checks.turn(sender, 100, NOW).now_or_never();
-        let (admin, stranger) = (sender(1, "admin"), sender(1, "other"));
+        let (admin, stranger, elsewhere) =
+            (sender(1, "admin"), sender(1, "other"), sender(2, "other"));
         checks.answered(admin.clone(), true, NOW);
-        let turns: Vec<_> = (0..CONCURRENT_CHECKS_MAX).map(|_| turn(&stranger)).collect();
+        let turns: Vec<_> = (0..CHECKS_PER_ADDRESS_MAX).map(|_| turn(&stranger)).collect();
         assert!(turns.iter().all(|turn| matches!(turn, Some(Ok(_)))));
         assert!(turn(&stranger).is_none(), "it waits");
+        assert!(matches!(turn(&elsewhere), Some(Ok(_))));
         assert!(matches!(turn(&admin), Some(Ok(_))));
         checks.answered(admin.clone(), false, NOW);
         assert!(turn(&admin).is_none());

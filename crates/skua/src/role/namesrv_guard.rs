@@ -398,7 +398,7 @@ impl NamesrvAuthorizer {
                 ServiceOutcome::Later(Box::pin(async move {
                     tokio::time::sleep(wait.time()).await;
                     drop(wait);
-                    answer_of(check(self, &peer, request, clock::now())).await
+                    answer_of(&*peer, check(self, &peer, request, clock::now())).await
                 }))
             }
             ThrottleDecision::Never => {
@@ -460,7 +460,7 @@ impl NamesrvAuthorizer {
         let peer = peer.clone();
         ServiceOutcome::Later(Box::pin(async move {
             let _ = tokio::time::timeout(PROXY_CHECK_TIMEOUT, checked).await;
-            answer_of(self.route_for_proxy(&peer, request, now)).await
+            answer_of(&*peer, self.route_for_proxy(&peer, request, now)).await
         }))
     }
 
@@ -497,7 +497,8 @@ impl NamesrvAuthorizer {
         if code == RequestCode::GetAccessReport {
             let mut report = AccessReport::default();
             self.accounts.iter().for_each(|authorizer| authorizer.add_to(&mut report, now));
-            report.access_control = if self.checks_senders() { "on" } else { "off" }.to_owned();
+            let learned = if self.has_attesting_brokers() { "learned" } else { "off" };
+            report.access_control = if self.accounts.is_some() { "on" } else { learned }.to_owned();
             audit.tls.add_to(&mut report);
             return ServiceOutcome::Reply(Command::success().with_body(json::to_vec(&report)));
         }
@@ -510,9 +511,10 @@ impl NamesrvAuthorizer {
         let entry =
             AuditEntry { time: now.0, user, address: peer.remote_addr().to_string(), ..entry };
         let outcome = self.service.clone().serve(peer, request, now);
+        let peer = peer.clone();
         // The task goes on if the sender hangs up.
         let done = tokio::spawn(async move {
-            let answer = answer_of(outcome).await;
+            let answer = answer_of(&*peer, outcome).await;
             if answer.code == ResponseCode::Success as i32 {
                 let _ = tokio::task::spawn_blocking(move || audit.save(code, entry)).await;
             }
@@ -562,7 +564,7 @@ impl NamesrvAuthorizer {
         ServiceOutcome::Later(Box::pin(async move {
             match checked.await {
                 Ok(signer) => {
-                    answer_of(self.serve_allowed(&peer, code, request, signer, now)).await
+                    answer_of(&*peer, self.serve_allowed(&peer, code, request, signer, now)).await
                 }
                 Err(answer) => answer,
             }
@@ -680,7 +682,7 @@ impl NamesrvAuthorizer {
                 // Another broker may check signatures by now.
                 Ok(None) => self.change(&peer, code, request, clock::now()),
             };
-            answer_of(outcome).await
+            answer_of(&*peer, outcome).await
         }))
     }
 

@@ -325,7 +325,7 @@ async fn answer(
             return unknown("the Authorization header is not HTTP Basic".to_owned()).await;
         }
     };
-    let place = served.permits.take(account.as_ref(), ip).await;
+    let place = served.permits.take(account.as_ref(), has_login, ip).await;
     // A request without a name would get the user of the console's own certificate.
     let nameless = || RpcHook(Arc::new(|request, _| request.fields.set(ACCESS_KEY, "")));
     let hook = signing(credentials).or_else(|| served.options.tls.is_some().then(nameless));

@@ -1,13 +1,12 @@
 //! Shares the console between its visitors, so that slow requests of one do not stop the others.
 
-use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::Mutex;
 
 use skua_admin::console::Account;
 use skua_protocol::quota::QuotaOwner;
 use skua_protocol::sync::lock;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use skua_remoting::{FairPermit, FairSemaphore};
 
 /// Maximum number of requests that call the cluster at the same time, in all and of one visitor. Others wait.
 const CONCURRENT_CALLS_MAX: usize = 12;
@@ -15,8 +14,7 @@ const CALLS_PER_USER_MAX: usize = 4;
 const KNOWN_USERS_MAX: usize = 256;
 
 pub(crate) struct CallPermits {
-    all: Arc<Semaphore>,
-    own: Mutex<HashMap<QuotaOwner, Weak<Semaphore>>>,
+    calls: FairSemaphore,
     /// The accounts that a broker accepted last. All other visitors count by their address,
     /// because anybody can claim a name.
     known: Mutex<Vec<Account>>,
@@ -24,34 +22,26 @@ pub(crate) struct CallPermits {
 
 impl Default for CallPermits {
     fn default() -> Self {
-        let all = Arc::new(Semaphore::new(CONCURRENT_CALLS_MAX));
-        Self { all, own: Mutex::default(), known: Mutex::default() }
+        let calls = FairSemaphore::new(CONCURRENT_CALLS_MAX, CALLS_PER_USER_MAX);
+        Self { calls, known: Mutex::default() }
     }
 }
 
 impl CallPermits {
-    /// Waits for a place. It is free again when the result is dropped.
+    /// Waits for a place. `is_proved` means that the login proxy has named the account.
     pub(crate) async fn take(
         &self,
         account: Option<&Account>,
+        is_proved: bool,
         ip: IpAddr,
-    ) -> [Option<OwnedSemaphorePermit>; 2] {
-        let own = self.of(account, ip);
-        // The semaphores are never closed.
-        [own.acquire_owned().await.ok(), self.all.clone().acquire_owned().await.ok()]
-    }
-
-    fn of(&self, account: Option<&Account>, ip: IpAddr) -> Arc<Semaphore> {
+    ) -> FairPermit {
         let holder = match account {
-            Some(of) if lock(&self.known).contains(of) => QuotaOwner::User(of.user.as_str().into()),
+            Some(of) if is_proved || lock(&self.known).contains(of) => {
+                QuotaOwner::User(of.user.as_str().into())
+            }
             _ => QuotaOwner::at(ip),
         };
-        let mut own = lock(&self.own);
-        own.retain(|_, permits| permits.strong_count() > 0);
-        let permits = own.get(&holder).and_then(Weak::upgrade);
-        let permits = permits.unwrap_or_else(|| Arc::new(Semaphore::new(CALLS_PER_USER_MAX)));
-        own.insert(holder, Arc::downgrade(&permits));
-        permits
+        self.calls.acquire(holder).await
     }
 
     /// Notes whether a broker accepted an account.

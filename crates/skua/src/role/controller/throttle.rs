@@ -95,7 +95,7 @@ impl Service for ThrottledService {
             let first = turn.lock().await;
             tokio::time::sleep(THROTTLE_DELAY).await;
             drop(first);
-            answer_of(self.pass(&peer, request, clock::now())).await
+            answer_of(&*peer, self.pass(&peer, request, clock::now())).await
         }))
     }
 
