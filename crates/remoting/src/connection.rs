@@ -52,7 +52,7 @@ mod memory;
 
 /// Rounds, and so reads, of one wake-up before other connections get their turn.
 const ROUNDS_PER_POLL: usize = 2;
-/// A request that may wait long keeps at most this many bytes of other requests in memory.
+/// A request may keep this many bytes of other frames in memory without counting them.
 const SHARED_BYTES_MAX: usize = 1024;
 /// Calls time out in steps of this length, so that the table of calls is searched rarely.
 const CALL_TIMEOUT_GRANULARITY: Duration = Duration::from_millis(5);
@@ -101,7 +101,7 @@ struct Connection {
 }
 
 // An idle connection costs little more than this.
-const _: () = assert!(size_of::<Connection>() <= 560);
+const _: () = assert!(size_of::<Connection>() <= 584);
 
 /// A request that waits for memory for its answer, or for files from the disk. The connection serves
 /// no later request meanwhile.
@@ -441,9 +441,13 @@ impl Connection {
             let header_len = bytes - command.body.len();
             ticket.is_over_limit = self.lacks_answer_room
                 && self.limits().pools.answers.is_overrun_by(&self.peer.holder());
-            // A long poll must not keep the requests that came with it.
-            if self.read.batch_len > bytes + SHARED_BYTES_MAX && ticket.needs_turn() {
-                (command, _) = command.without_frame();
+            if self.read.batch.len as usize > bytes + SHARED_BYTES_MAX {
+                // A long poll must not keep the requests that came with it. A copy would slow sends down.
+                if ticket.needs_turn() {
+                    (command, _) = command.without_frame();
+                } else {
+                    ticket.batch = Some(self.read.batch);
+                }
             }
             if header_len > REQUEST_HEADER_LEN_MAX && !is_long_by_its_value(&command) {
                 let why = format!(
@@ -626,42 +630,46 @@ impl Connection {
             && (!needs_turn || self.has_turn(cx))
             && let Some((ticket, job)) = self.blocking_waiting.pop_front()
         {
-            let answers = needs_turn.then(|| Arc::clone(&self.limits().pools.answers));
-            let (done, result) = oneshot::channel();
-            let metrics = Arc::clone(&self.shared().metrics);
-            let queued = QueuedRequest::new(&metrics);
-            let request_lease = self.memory.share_lease(&self.registration);
-            let job = Box::new(move |turn: JobAdmission| {
-                drop(queued);
-                let _request_lease = request_lease;
-                let outcome = match turn {
-                    // The pool has filled while the job waited. The job goes back for another turn.
-                    JobAdmission::Runs
-                        if answers.as_ref().is_some_and(|all| all.held() > all.limit()) =>
-                    {
-                        ServiceOutcome::Blocking(job)
-                    }
-                    JobAdmission::Runs => job(),
-                    JobAdmission::Refused(overloaded) => {
-                        ServiceOutcome::Reply(overloaded.refusal(&metrics))
-                    }
-                };
-                let mut lease = answers.map(|all| all.lease());
-                if let (Some(lease), ServiceOutcome::Reply(answer)) = (&mut lease, &outcome) {
-                    lease.set(answer.body.len() as u64);
-                }
-                // The receiver is gone if the connection has ended meanwhile.
-                let _ = done.send((outcome, lease));
-            });
-            let (link, shared) = (self.link(), self.shared());
-            let pool = if ticket.is_report() { &shared.reports } else { &shared.blocking };
-            pool.submit(link.id(), link.holder(), job);
-            self.blocking_started += 1;
-            self.under_way.push(InFlightRequest {
-                ticket: Some(ticket),
-                work: PendingResponse::Blocking(result),
-            });
+            self.submit(ticket, job);
         }
+    }
+
+    fn submit(&mut self, ticket: ResponseContext, job: BlockingJob) {
+        let answers = ticket.needs_turn().then(|| Arc::clone(&self.limits().pools.answers));
+        let (done, result) = oneshot::channel();
+        let metrics = Arc::clone(&self.shared().metrics);
+        let queued = QueuedRequest::new(&metrics);
+        let request_lease = self.memory.share_lease(&self.registration);
+        let job = Box::new(move |turn: JobAdmission| {
+            drop(queued);
+            let _request_lease = request_lease;
+            let outcome = match turn {
+                // The pool has filled while the job waited. The job goes back for another turn.
+                JobAdmission::Runs
+                    if answers.as_ref().is_some_and(|all| all.held() > all.limit()) =>
+                {
+                    ServiceOutcome::Blocking(job)
+                }
+                JobAdmission::Runs => job(),
+                JobAdmission::Refused(overloaded) => {
+                    ServiceOutcome::Reply(overloaded.refusal(&metrics))
+                }
+            };
+            let mut lease = answers.map(|all| all.lease());
+            if let (Some(lease), ServiceOutcome::Reply(answer)) = (&mut lease, &outcome) {
+                lease.set(answer.body.len() as u64);
+            }
+            // The receiver is gone if the connection has ended meanwhile.
+            let _ = done.send((outcome, lease));
+        });
+        let (link, shared) = (self.link(), self.shared());
+        let pool = if ticket.is_report() { &shared.reports } else { &shared.blocking };
+        pool.submit(link.id(), link.holder(), job);
+        self.blocking_started += 1;
+        self.under_way.push(InFlightRequest {
+            ticket: Some(ticket),
+            work: PendingResponse::Blocking(result),
+        });
     }
 
     fn answer(&mut self, ticket: &ResponseContext, mut answer: Command) {

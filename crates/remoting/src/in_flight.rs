@@ -14,6 +14,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::pool::MemoryLease;
+use crate::read_buffer::ReadBatch;
 
 /// Requests of one connection. An empty set needs no memory until its first use, because many
 /// connections never wait for anything.
@@ -50,6 +51,8 @@ pub(crate) struct ResponseContext {
     pub one_way: bool,
     pub bytes: usize,
     pub field_count: usize,
+    /// Set if the request keeps the bytes of other frames in memory.
+    pub batch: Option<ReadBatch>,
     /// See [`MemoryPools::large_polls`](crate::pool::MemoryPools::large_polls).
     pub permit: Option<Box<QuotaPermit>>,
     pub read_at: Instant,
@@ -70,6 +73,7 @@ impl ResponseContext {
             one_way,
             bytes,
             field_count,
+            batch: None,
             permit,
             read_at,
             has_waited,

@@ -59,7 +59,7 @@ impl MemoryPools {
         let short_requests = budget.short_requests();
         Self {
             long_requests: pool("long_requests", budget.long_requests(), budget.pool_headroom()),
-            short_requests: pool("short_requests", short_requests, short_requests / 2),
+            short_requests: pool("short_requests", short_requests, short_requests / 4),
             large_polls: FairQuota::default(),
             answers: pool("answers", budget.answers(), budget.pool_headroom()),
             unclaimed: UnclaimedAnswers::new(budget.answers()),
@@ -82,7 +82,8 @@ impl MemoryPools {
 pub struct MemoryPool {
     name: &'static str,
     limit: u64,
-    /// While one client fills the pool, all others together may have this many bytes beyond the limit.
+    /// While one client fills the pool, each other one may have this many bytes beyond the limit. All
+    /// together may have twice as many, because that client has a second share for its address.
     headroom: u64,
     /// The bytes of each client. Leases are counted here only while the pool is half full.
     holders: FairQuota,
@@ -106,10 +107,18 @@ struct FairQueue {
     waiters: BTreeMap<FairQueuePosition, LeaseWaiter>,
     /// For each client that waits: the number of its waiters, and the position of its last one.
     clients: HashMap<QuotaOwner, (usize, u64)>,
-    /// The position of the last waiter that got its bytes.
+    /// Counts the bytes that waiters have got, until their leases see that.
+    granted: HashMap<FairQueuePosition, QuotaPermit>,
+    /// The position of the last waiter that got its bytes within the limit.
     position: u64,
     serial: u64,
     warned: Option<Instant>,
+}
+
+struct Headroom {
+    /// The client that has filled the pool.
+    largest: QuotaOwner,
+    free: u64,
 }
 
 #[derive(Debug)]
@@ -131,6 +140,7 @@ impl FairQueue {
     }
 
     fn remove(&mut self, place: FairQueuePosition) -> Option<LeaseWaiter> {
+        self.granted.remove(&place);
         let waiter = self.waiters.remove(&place)?;
         match self.clients.get_mut(&waiter.holder) {
             Some((count, _)) if *count > 1 => *count -= 1,
@@ -199,7 +209,7 @@ impl MemoryPool {
         connections: impl FnOnce() -> u64,
         holder: impl FnOnce() -> QuotaOwner,
     ) -> u64 {
-        let is_limited = self.is_full() && !self.has_headroom(&holder());
+        let is_limited = self.is_full() && !self.has_headroom(&holder(), 0);
         if is_limited { self.limit / connections().max(1) } else { u64::MAX }
     }
 
@@ -247,14 +257,23 @@ impl MemoryPool {
         permit
     }
 
-    /// Whether `holder` may go on although the pool is full, because another client has filled it.
-    fn has_headroom(&self, holder: &QuotaOwner) -> bool {
-        lock(&self.largest).as_ref().filter(|largest| *largest != holder).is_some_and(|largest| {
-            let (all, most) = self.holders.taken_and_own(largest);
-            // A new connection counts for its address until a signature shows its user. So the largest
-            // client can get headroom too, again and again, and only a wait closes its slow connections.
-            all - most <= self.headroom.min(most) && !self.is_overrun()
-        })
+    /// The room beyond the limit that is left for other clients, if one client has filled the pool.
+    fn headroom(&self) -> Option<Headroom> {
+        let largest = lock(&self.largest).clone().filter(|_| !self.is_overrun())?;
+        let (all, most) = self.holders.taken_and_own(&largest);
+        let free = (2 * self.headroom).min(most).checked_sub(all - most)?;
+        Some(Headroom { largest, free })
+    }
+
+    fn fits(&self, headroom: &Headroom, holder: &QuotaOwner, bytes: u64) -> bool {
+        bytes <= headroom.free
+            && *holder != headroom.largest
+            && self.holders.taken_and_own(holder).1 + bytes <= self.headroom
+    }
+
+    /// Whether `holder` may take `bytes` although the pool is full.
+    fn has_headroom(&self, holder: &QuotaOwner, bytes: u64) -> bool {
+        self.headroom().is_some_and(|headroom| self.fits(&headroom, holder, bytes))
     }
 
     /// Whether the pool is far above its limit. That can happen, because some bytes are counted only when
@@ -272,9 +291,32 @@ impl MemoryPool {
 
     fn release(&self, bytes: u64) {
         self.held.fetch_sub(bytes, SeqCst);
+        self.serve_waiters();
+    }
+
+    fn serve_waiters(&self) {
         if self.waiting() > 0 {
             self.change_queue(|_| ());
         }
+    }
+
+    /// Takes the bytes of the next waiter that can have them, and returns its place. Waiters get the
+    /// headroom as soon as there is some, or else new requests could pass them for ever.
+    fn take_for_next(&self, queue: &mut FairQueue) -> Option<FairQueuePosition> {
+        let (&place, first) = queue.waiters.first_key_value()?;
+        if self.try_take(first.bytes) {
+            queue.position = place.0;
+            return Some(place);
+        }
+        let headroom = self.headroom()?;
+        if queue.clients.keys().all(|client| *client == headroom.largest) {
+            return None;
+        }
+        let mut waiters = queue.waiters.iter();
+        let (&place, waiter) =
+            waiters.find(|(_, it)| self.fits(&headroom, &it.holder, it.bytes))?;
+        self.held.fetch_add(waiter.bytes, SeqCst);
+        Some(place)
     }
 
     /// Changes the queue, and then gives bytes to its first waiters.
@@ -283,16 +325,16 @@ impl MemoryPool {
         let result = change(&mut queue);
         // Stored first, so that a release either sees the waiter or leaves its bytes for the loop.
         self.waiting.store(queue.waiters.len() as u64, SeqCst);
-        let mut granted = Vec::new();
-        while let Some((&place, first)) = queue.waiters.first_key_value()
-            && self.try_take(first.bytes)
+        let mut wakers = Vec::new();
+        while let Some(place) = self.take_for_next(&mut queue)
+            && let Some(LeaseWaiter { bytes, holder, waker }) = queue.remove(place)
         {
-            queue.position = place.0;
-            granted.extend(queue.remove(place));
+            queue.granted.insert(place, self.attribute(holder, bytes));
+            wakers.push(waker);
         }
         self.waiting.store(queue.waiters.len() as u64, SeqCst);
         drop(queue);
-        granted.into_iter().for_each(|waiter| waiter.waker.wake());
+        wakers.into_iter().for_each(Waker::wake);
         result
     }
 }
@@ -338,6 +380,7 @@ impl MemoryLease {
         self.set(bytes);
         if bytes > 0 && self.pool.is_half_full() {
             self.permit = Some(self.pool.attribute(holder(), bytes));
+            self.pool.serve_waiters();
         }
     }
 
@@ -353,24 +396,25 @@ impl MemoryLease {
             self.bytes = bytes;
             let pool = &self.pool;
             let mut is_taken = pool.waiting() == 0 && pool.try_take(bytes);
-            if !is_taken || pool.is_half_full() {
-                let permit = self.permit.insert(pool.attribute(holder(), bytes));
-                if !is_taken && pool.has_headroom(permit.holder()) {
-                    pool.held.fetch_add(bytes, SeqCst);
-                    is_taken = true;
-                }
+            if !is_taken && pool.has_headroom(&holder(), bytes) {
+                pool.held.fetch_add(bytes, SeqCst);
+                is_taken = true;
             }
             if !is_taken {
                 let waiter = LeaseWaiter { bytes, holder: holder(), waker: cx.waker().clone() };
-                self.place = Some(self.pool.change_queue(|queue| queue.push(waiter)));
-                self.pool.count_wait();
+                self.place = Some(pool.change_queue(|queue| queue.push(waiter)));
+                pool.count_wait();
+            } else if pool.is_half_full() {
+                self.permit = Some(pool.attribute(holder(), bytes));
             }
         }
-        if let Some(place) = self.place
-            && let Some(waiter) = lock(&self.pool.queue).waiters.get_mut(&place)
-        {
-            waiter.waker.clone_from(cx.waker());
-            return Poll::Pending;
+        if let Some(place) = self.place {
+            let mut queue = lock(&self.pool.queue);
+            if let Some(waiter) = queue.waiters.get_mut(&place) {
+                waiter.waker.clone_from(cx.waker());
+                return Poll::Pending;
+            }
+            self.permit = queue.granted.remove(&place);
         }
         self.place = None;
         Poll::Ready(())
@@ -379,7 +423,7 @@ impl MemoryLease {
     /// Ready if the caller may make an answer of unknown length. The caller counts that answer with
     /// another lease, and then empties this one.
     pub fn poll_turn(&mut self, cx: &Context<'_>, holder: impl Fn() -> QuotaOwner) -> Poll<()> {
-        if self.bytes == 0 && (!self.pool.is_full() || self.pool.has_headroom(&holder())) {
+        if self.bytes == 0 && (!self.pool.is_full() || self.pool.has_headroom(&holder(), 0)) {
             return Poll::Ready(());
         }
         self.poll_reserve(cx, DEFAULT_RESERVATION_BYTES.min(self.pool.limit / 4), holder)
@@ -490,7 +534,9 @@ mod tests {
         let [mut whole, mut more, mut other, mut third] = [(); 4].map(|()| pool.lease());
         assert!(reserve(&mut whole, 100, 1) && !reserve(&mut more, 10, 1));
         assert!(reserve(&mut other, 20, 2));
-        assert!(!reserve(&mut third, 20, 3), "the headroom has a limit, too");
+        assert!(!reserve(&mut pool.lease(), 20, 2), "each client gets half of the headroom");
+        assert!(reserve(&mut third, 20, 3));
+        assert!(!reserve(&mut pool.lease(), 20, 4), "the headroom has a limit, too");
 
         let pool = MemoryPool::new("test", 100, 25, STALL_TIMEOUT);
         let [slow, other] = [1, 2].map(|it| move || QuotaOwner::at([10, 0, 0, it].into()));
@@ -502,6 +548,38 @@ mod tests {
             [slow, other].map(|it| pool.lease().poll_turn(&context, it).is_ready()),
             [false, true]
         );
+    }
+
+    /// Client 1 and its address, client 2, take what they can and give bytes back only at random.
+    #[test]
+    fn a_small_client_waits_only_while_the_pool_is_overrun() {
+        for seed in 0..200 {
+            let (pool, mut random) =
+                (MemoryPool::new("test", 100, 25, STALL_TIMEOUT), skua_seeds::Random(seed));
+            let mut first = pool.lease();
+            assert!(reserve(&mut first, 100, 1));
+            let (mut hostile, mut small) = (Vec::new(), pool.lease());
+            for step in 0..200 {
+                let (mut lease, bytes) = (pool.lease(), 1 + random.below(60));
+                match random.below(5) {
+                    0 => lease.set_for(bytes, || QuotaOwner::at([10, 0, 0, 1].into())),
+                    client @ (1 | 2) => _ = reserve(&mut lease, bytes, client as u8),
+                    _ if hostile.is_empty() => {}
+                    _ => drop(hostile.swap_remove(random.below(hostile.len() as u64) as usize)),
+                }
+                hostile.extend((lease.bytes > 0).then_some(lease));
+                if reserve(&mut small, 10, 3) {
+                    small.set(0);
+                } else {
+                    assert!(pool.is_overrun(), "seed {seed}, step {step}");
+                }
+            }
+            drop((first, hostile, small));
+            assert_eq!(
+                (pool.held(), pool.holders.taken_and_own(&QuotaOwner::User("".into())).0),
+                (0, 0)
+            );
+        }
     }
 
     #[test]

@@ -17,7 +17,7 @@ use crate::pool::SMALL_REQUEST_LEN_MAX;
 use crate::proxy_protocol;
 
 /// Frames up to this length are read through the buffer of the thread.
-pub(crate) const SCRATCH_LEN: usize = 128 * 1024;
+const SCRATCH_LEN: usize = 128 * 1024;
 /// The most bytes of one read, unless a longer frame has begun. Then other connections get their
 /// turn, even if this client never stops sending.
 const READ_CHUNK_BYTES: usize = 64 * 1024;
@@ -45,8 +45,21 @@ pub(crate) struct ReadBuffer {
     /// True if decoded frames share the memory of `bytes`. Code that takes frames out of `bytes`
     /// sets this.
     pub shared: bool,
-    /// The bytes of the last short read. Each of its frames keeps them all in memory.
-    pub batch_len: usize,
+    pub batch: ReadBatch,
+}
+
+/// The allocation of a short read. Each of its frames keeps all of it in memory.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ReadBatch {
+    serial: u32,
+    /// 0 while a long frame is read in place.
+    pub len: u32,
+}
+
+impl ReadBatch {
+    fn next(self, len: usize) -> Self {
+        Self { serial: self.serial.wrapping_add(1), len: len as u32 }
+    }
 }
 
 impl ReadBuffer {
@@ -71,7 +84,7 @@ impl ReadBuffer {
             if self.bytes.capacity() < reserved {
                 let start = std::mem::replace(&mut self.bytes, BytesMut::with_capacity(reserved));
                 self.bytes.extend_from_slice(&start);
-                self.batch_len = 0;
+                self.batch = self.batch.next(0);
                 self.shared = false;
             }
             return pin!(socket.read_buf(&mut self.bytes)).poll(cx);
@@ -88,7 +101,7 @@ impl ReadBuffer {
                 let mut bytes = BytesMut::with_capacity(start + n);
                 bytes.extend_from_slice(&self.bytes);
                 bytes.extend_from_slice(target.filled());
-                (self.bytes, self.batch_len) = (bytes, start + n);
+                (self.bytes, self.batch) = (bytes, self.batch.next(start + n));
                 self.shared = false;
             }
             Poll::Ready(Ok(n))
@@ -106,6 +119,7 @@ impl ReadBuffer {
     pub(crate) fn release(&mut self) {
         if self.shared {
             self.bytes = BytesMut::from(&self.bytes[..]);
+            self.batch = self.batch.next(self.bytes.len());
             self.shared = false;
         }
     }

@@ -74,15 +74,20 @@ impl Connection {
         self.set_paused(false);
         self.show_buffered(0);
         self.shared().end_handshake(self.link());
-        if !self.memory.leave_to_jobs(&self.registration, self.blocking_started) {
+        // Jobs count for the address until a signature has shown the user.
+        let holders = [self.peer.holder(), QuotaOwner::at(self.peer.remote_addr().ip())];
+        // Nobody would read a report.
+        holders.iter().for_each(|holder| self.shared().reports.cancel(self.peer.id(), holder));
+        self.blocking_waiting.retain(|(ticket, _)| ticket.one_way && !ticket.is_report());
+        let jobs = self.blocking_started + self.blocking_waiting.len();
+        if self.memory.leave_to_jobs(&self.registration, jobs) {
+            while let Some((ticket, job)) = self.blocking_waiting.pop_front() {
+                self.submit(ticket, job);
+            }
+        } else {
             let client = self.peer.remote_addr();
             skua_coverage::warn!(%client, "the waiting requests of a closed connection are dropped, because the pool for long requests is full");
-            // Jobs count for the address until a signature has shown the user.
-            for holder in [self.peer.holder(), QuotaOwner::at(self.peer.remote_addr().ip())] {
-                for pool in [&self.shared().blocking, &self.shared().reports] {
-                    pool.cancel(self.peer.id(), &holder);
-                }
-            }
+            holders.iter().for_each(|holder| self.shared().blocking.cancel(self.peer.id(), holder));
         }
         let metrics = self.metrics();
         let client = self.peer.remote_addr();

@@ -1,5 +1,7 @@
 //! The part of the [`MemoryPools`] that one connection holds.
 
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 
@@ -13,7 +15,7 @@ use crate::in_flight::ResponseContext;
 use crate::pool::{
     BlockedOn, ConnectionStalled, MemoryLease, MemoryPools, SMALL_REQUEST_LEN_MAX, StallDetector,
 };
-use crate::read_buffer::SCRATCH_LEN;
+use crate::read_buffer::ReadBatch;
 use crate::shared::ConnectionRegistration;
 
 /// The longest request with a filter: its expression, and the rest of its header.
@@ -33,6 +35,8 @@ pub(super) struct ConnectionMemory {
     /// that is answered at once never touches a pool.
     long_bytes: u64,
     short_bytes: u64,
+    /// The number of unanswered requests that keep each read in memory. `short_bytes` has its bytes once.
+    batches: BTreeMap<ReadBatch, u32>,
     /// The most `short_bytes` in this wake-up.
     share: u64,
     was_over_share: bool,
@@ -178,6 +182,12 @@ impl ConnectionMemory {
 
     /// Counts a request that is not answered at once.
     pub(crate) fn hold(&mut self, ticket: &ResponseContext) {
+        if let Some(batch) = ticket.batch {
+            *self.batches.entry(batch).or_insert_with(|| {
+                self.short_bytes += u64::from(batch.len);
+                0
+            }) += 1;
+        }
         match ticket.bytes as u64 {
             bytes if is_long(ticket) => self.long_bytes += bytes,
             _ => self.short_bytes += memory_of(ticket),
@@ -189,17 +199,25 @@ impl ConnectionMemory {
         self.leases(&of.shared.limits.pools).long_requests.clone()
     }
 
-    /// Counts the requests of the `jobs` that outlive the connection, such as one-way sends. Returns false
-    /// if the pool has no room for them.
+    /// Counts the unanswered requests for the jobs that outlive the connection, such as one-way sends.
+    /// Returns false if the pool has no room for them.
     pub(crate) fn leave_to_jobs(&mut self, of: &ConnectionRegistration, jobs: usize) -> bool {
         let Some(leases) = self.leases.as_ref().filter(|_| jobs > 0) else { return true };
-        // A short request can keep all bytes of its read in memory.
-        let bytes = self.long_bytes + (jobs * SCRATCH_LEN) as u64;
-        lock(&leases.long_requests).set_for(bytes, || of.holder());
-        !of.shared.limits.pools.long_requests.is_full()
+        let (pool, more) = (&of.shared.limits.pools.long_requests, self.short_bytes);
+        let has_room = !pool.is_full() && pool.held() + more <= pool.limit();
+        if has_room {
+            lock(&leases.long_requests).set_for(self.long_bytes + more, || of.holder());
+        }
+        has_room
     }
 
     pub(crate) fn release(&mut self, ticket: &ResponseContext) {
+        if let Some(Entry::Occupied(mut requests)) = ticket.batch.map(|it| self.batches.entry(it)) {
+            *requests.get_mut() -= 1;
+            if *requests.get() == 0 {
+                self.short_bytes -= u64::from(requests.remove_entry().0.len);
+            }
+        }
         match ticket.bytes as u64 {
             bytes if is_long(ticket) => {
                 self.long_bytes -= bytes;
