@@ -135,6 +135,8 @@ pub struct Policy {
 pub enum AclTableError {
     #[error("username can not be blank")]
     BlankName,
+    #[error("user name {0:?}: remove its control characters, and the spaces at its ends")]
+    MisleadingName(String),
     #[error("password can not be blank")]
     BlankPassword,
     #[error(
@@ -331,6 +333,9 @@ impl AclTable {
         }
         if name.trim().is_empty() {
             return Err(AclTableError::BlankName);
+        }
+        if name.trim() != name || name.contains(char::is_control) {
+            return Err(AclTableError::MisleadingName(name.chars().take(64).collect()));
         }
         if is_blank(info.password.as_deref()) {
             return Err(AclTableError::BlankPassword);

@@ -165,6 +165,8 @@ pub enum AuthError {
         "only a super user may map a queue to another broker, because brokers read it there with their own account"
     )]
     ForeignQueue,
+    #[error("{0} needs a super user or the brokers' account, because it controls replicas")]
+    ControlsReplicas(&'static str),
     #[error("{0} at a name server needs a super user")]
     AtNameServer(&'static str),
     #[error(transparent)]
@@ -198,6 +200,7 @@ impl AuthError {
             Self::Plain(_)
             | Self::NotOfBrokers { .. }
             | Self::ForeignQueue
+            | Self::ControlsReplicas(_)
             | Self::AtNameServer(_)
             | Self::Unreadable(_)
             | Self::NoSubject
@@ -324,8 +327,10 @@ impl Authorizer {
             Err(refusal) => refusal,
         };
         // Otherwise a stranger could leave a user behind for the time after the reports.
-        let right = RequestCode::from_i32(request.code).map(RequestCode::right);
-        if matches!(right, Some(RequiredPermission::Users(_))) {
+        if RequestCode::from_i32(request.code).is_some_and(|code| {
+            matches!(code.right(), RequiredPermission::Users(_))
+                || controls_replicas(code) && self.rules.brokers.is_some()
+        }) {
             return Err(refusal);
         }
         let is_proved = refusal.check() == AuthCheckKind::Authorization;
@@ -386,6 +391,12 @@ impl Authorizer {
         self.check_brokers_account(request)?;
         if rules.authorization && !rules.authorization_white.0.contains(&request.code) {
             self.authorize(request, from)?;
+            if let Some(code) =
+                RequestCode::from_i32(request.code).filter(|it| controls_replicas(*it))
+                && visitor.signer == Signer::Other
+            {
+                return Err(AuthError::ControlsReplicas(code.name()));
+            }
         }
         Ok(visitor)
     }
@@ -816,6 +827,13 @@ impl Authorizer {
         }
         Ok(())
     }
+}
+
+/// True for the commands that servers give to a broker, and for a handover. They can tell a replica who its
+/// master is, and that master gets the new passwords that the replica forwards.
+fn controls_replicas(code: RequestCode) -> bool {
+    code == RequestCode::HandOver
+        || code.is_from_brokers() && code.right() == RequiredPermission::Cluster(&[Action::Update])
 }
 
 fn known<'a>(acl_table: &'a AclTable, name: &str) -> Result<&'a User, AuthError> {

@@ -186,7 +186,32 @@ pub enum AclChange {
     DeleteRule(AclRule),
 }
 
+/// Refuses if the brokers only report, and a name server may still list brokers of strangers. A stranger
+/// would get each password that is sent to `brokers`.
+pub(crate) async fn check_name_servers(
+    cluster: &ClusterClient,
+    brokers: &[String],
+) -> Result<(), AdminError> {
+    let reports = client::several(brokers.iter().map(|addr| report(cluster, addr))).await;
+    if !reports.iter().flatten().any(|it| it.access_control == "reports") {
+        return Ok(());
+    }
+    for addr in cluster.name_servers()? {
+        if report(cluster, addr).await?.access_control != "on" {
+            return Err(AdminError::other(format!(
+                "no password was sent, because the name server {addr} may list a stranger as a broker. \
+                 Give it innerClientAuthenticationCredentials and restart it; see docs/run/switch-on.md"
+            )));
+        }
+    }
+    Ok(())
+}
+
 impl AclChange {
+    pub(crate) fn has_password(&self) -> bool {
+        matches!(self, Self::CreateUser(user) | Self::AlterUser(user) if user.password.is_some())
+    }
+
     fn request(self) -> Result<Command, AdminError> {
         let name = |user: &UserInfo| user.username.as_deref().map(Into::into);
         Ok(match self {
@@ -237,7 +262,11 @@ impl AclChange {
     pub async fn apply(self, cluster: &ClusterClient, name: &str) -> Result<(), AdminError> {
         let needs_user = matches!(self, Self::AlterUser(_) | Self::PutRule(_));
         let keeps_old = matches!(&self, Self::AlterUser(it) if it.keep_old_password == Some(true));
+        let has_password = self.has_password();
         let (request, info) = (self.request()?, cluster.info().await?);
+        if has_password {
+            check_name_servers(cluster, &route::members_of(&info, name)?).await?;
+        }
         // Other brokers would ignore the wish, and refuse the old password at once.
         for addr in route::members_of(&info, name)?.iter().filter(|_| keeps_old) {
             report(cluster, addr).await?;

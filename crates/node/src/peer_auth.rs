@@ -22,7 +22,11 @@ impl PeerAuth {
         let auth = &settings.auth;
         let guarded =
             auth.authentication_enabled || auth.authorization_enabled || settings.broker.acl_enable;
-        Ok(Self { account, guarded: guarded && !auth.access_control_report_only })
+        // Replicas forward new passwords, so a stranger must not become one while refusals are only reported.
+        Ok(Self {
+            guarded: guarded && (account.is_some() || !auth.access_control_report_only),
+            account,
+        })
     }
 
     /// False if the other brokers would refuse a question, because this broker has no account.

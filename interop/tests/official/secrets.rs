@@ -280,6 +280,9 @@ fn switch_access_control_on(cluster: &mut Cluster) {
     cluster.wait_listed("kind", "wouldBeRefused", true);
     let stranger = cluster.tool("user create eve --password-stdin", Some(("eve", "x")), "x");
     assert!(stranger.is_err(), "users are protected already");
+    let early = cluster.tool("user create ann --password-stdin", Some(("admin", "first")), "hers");
+    assert!(format!("{early:?}").contains("may list a stranger"), "{early:?}");
+    cluster.roll(&[NameServer], &[&account(r#""secretKey":"old""#)]);
     cluster.run("user create ann --password-stdin", "hers");
     cluster.deploy_clients("ak=ann sk=hers", "ak=ann sk=hers");
     cluster.wait_listed("user", "ann", true);
@@ -309,6 +312,8 @@ fn change_keys_and_passwords(cluster: &mut Cluster) {
     cluster.password = Some("second");
     cluster.run("user alter admin --drop-old-password", "");
 
+    // Name servers without the account are the harder case, because they must learn the new password.
+    cluster.roll(&[NameServer], &[&format!("{ACCOUNT}=")]);
     // The files still have the administrator's old password, and the restarts must not bring it back.
     for step in [r#""old","secondarySecretKey":"new""#, r#""new","secondarySecretKey":"old""#] {
         cluster.roll(&[Broker, Proxy], &[&account(&format!(r#""secretKey":{step}"#))]);

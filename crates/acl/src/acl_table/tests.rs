@@ -171,6 +171,9 @@ fn users_come_change_and_go() {
         "password can not be blank"
     );
     assert_eq!(error(acl_table.create_user("ann", &info("p", None), None)), "The user is existed");
+    for name in ["ann ", "a\0n", "\x1b[2K"] {
+        assert!(error(acl_table.create_user(name, &info("p", None), None)).contains("remove its"));
+    }
     let by_ann = acl_table.create_user("x", &info("p", Some("super")), Some("ann"));
     assert_eq!(error(by_ann), "The super user can only be create by super user");
     let by_nobody = acl_table.create_user("x", &info("p", Some("Super")), Some("eve"));

@@ -40,12 +40,15 @@ fn rules() -> AuthorizerOptions {
     }
 }
 
-fn authorizer(rules: AuthorizerOptions) -> Authorizer {
-    let acl_table = AclTable::default()
+fn users() -> AclTable {
+    AclTable::default()
         .with_user(User::new("admin", "admin-pw", UserType::Super))
         .with_user(User::new("inner", "inner-pw", UserType::Super))
-        .with_user(User::new("ann", "ann-pw", UserType::Normal));
-    Authorizer::new(rules, Arc::new(ArcSwap::from_pointee(acl_table)))
+        .with_user(User::new("ann", "ann-pw", UserType::Normal))
+}
+
+fn authorizer(rules: AuthorizerOptions) -> Authorizer {
+    Authorizer::new(rules, Arc::new(ArcSwap::from_pointee(users())))
 }
 
 fn request(code: RequestCode) -> Command {
@@ -326,4 +329,27 @@ fn a_server_that_only_reports_believes_no_name_and_protects_its_users() {
     authorizer.add_to(&mut report, NOW);
     let uses = Vec::from_iter(report.uses.iter().map(|it| (&*it.user, &*it.detail)));
     assert_eq!(uses, [("admin", "check signature failed.")]);
+}
+
+#[test]
+fn only_brokers_and_super_users_tell_a_replica_who_its_master_is() {
+    let rules_of_ann = r#"{"subject":"User:ann","policies":[{"entries":[
+        {"resource":"Cluster:C","actions":["Update"],"decision":"Allow"}]}]}"#;
+    let acl = skua_protocol::json::from_slice(rules_of_ann.as_bytes()).expect("a body");
+    let acl_table = Arc::new(ArcSwap::from_pointee(users().put_acl(None, &acl).expect("a rule")));
+    let ann = Credentials::new("ann", "ann-pw");
+    for report_only in [false, true] {
+        let options = AuthorizerOptions { report_only, ..rules() };
+        let authorizer = Authorizer::new(options, acl_table.clone());
+        let may = |code, who| say(&authorizer, &signed_for(code, who, here()), NOW).is_ok();
+        let (admin, inner) = (admin(), inner());
+        assert!(may(RequestCode::UpdateBrokerConfig, &ann));
+        assert!(may(RequestCode::ExchangeBrokerHaInfo, &inner));
+        for code in
+            [RequestCode::ExchangeBrokerHaInfo, RequestCode::TakeOver, RequestCode::HandOver]
+        {
+            assert!(may(code, &admin) && !may(code, &ann), "{code:?}");
+            assert!(say(&authorizer, &request(code), NOW).is_err(), "{code:?}");
+        }
+    }
 }

@@ -8,6 +8,7 @@ use skua_protocol::request::SetMessageRequestMode;
 
 use super::plan::{ApplyPlan, RouteDeletion};
 use super::state::ClusterState;
+use crate::access::{self, AclChange};
 use crate::client::{self, BatchWriter, CONCURRENT_REQUESTS_MAX, ClusterClient};
 use crate::deletion::Deletion;
 use crate::failure::AdminError;
@@ -102,6 +103,11 @@ impl<'a> PlanExecutor<'a> {
             cluster.put_value(ORDER_TOPIC_CONFIG, topic, list).await
         })
         .await?;
+        if plan.users.iter().flat_map(|(_, changes)| changes).any(AclChange::has_password) {
+            self.begin("check before new passwords", NAME_SERVERS_LABEL);
+            let members = Vec::from_iter(plan.users.iter().map(|(it, _)| it.addr.clone()));
+            access::check_name_servers(cluster, &members).await?;
+        }
         for (member, changes) in plan.users {
             self.begin("changed users and rules", &member.label);
             self.each(changes, async |it| {

@@ -8,7 +8,7 @@ config_table! {
     /// Authentication and authorization (Java: `AuthConfig`).
     pub struct AuthConfig("AuthConfig");
 
-    /// Not a key of RocketMQ: access control only records who would be refused, and `skua security` lists them. Requests about users and rules are still checked.
+    /// Not a key of RocketMQ: access control only records who would be refused, and `skua security` lists them. Requests about users and rules are still checked. With the brokers' account, so is the traffic between brokers.
     restart file access_control_report_only "accessControlReportOnly": bool = false;
     /// Seconds for which an unused access rule stays cached.
     needless file "aclCacheExpiredSecond": i32 = 600;

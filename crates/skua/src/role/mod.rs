@@ -95,8 +95,7 @@ pub(crate) fn server_options(
 /// The TLS, the trusted proxies and the options for calls of a port for gRPC clients.
 fn grpc_transport(settings: &skua_config::Settings, tls: &TlsContext) -> Transport {
     // Brokers believe the addresses that a server with their account names, also if it checks nothing.
-    let vouches = tls.brokers.account.is_some() && !settings.auth.access_control_report_only;
-    let proxies = proxies(&settings.server, tls.brokers.guarded || vouches);
+    let proxies = proxies(&settings.server, tls.brokers.guarded || tls.brokers.account.is_some());
     let MemoryLimits { budget, pools, .. } = MemoryLimits::get();
     Transport { server_tls: tls.server.clone(), proxies, budget: *budget, pools: pools.clone() }
 }
