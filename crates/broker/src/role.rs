@@ -1,7 +1,6 @@
 //! The role of a broker in its group: master, slave, or neither. The role may change while the
 //! broker runs. Work that only a master or only a slave does asks here.
 
-use std::ops::Deref;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -170,14 +169,14 @@ impl RoleState {
 
     /// Counts a request that only a master can serve, until the guard is dropped. `None` if this
     /// broker is not master. A master that hands over its role waits for these requests.
-    pub(crate) fn begin_request(&self) -> Option<MasterRequest<&Self>> {
+    pub(crate) fn begin_request(&self) -> Option<MasterRequest<'_>> {
         let request = self.count_request();
         (self.get() == Role::Master).then_some(request)
     }
 
     /// Counts a request in any role. Call this before reading the role, because a change of the role
     /// sets the role first and reads the counters afterwards.
-    pub(crate) fn count_request(&self) -> MasterRequest<&Self> {
+    pub(crate) fn count_request(&self) -> MasterRequest<'_> {
         let shard = THREAD_SHARD.with(|shard| *shard);
         self.in_flight[shard].0.fetch_add(1, Ordering::SeqCst);
         MasterRequest { state: self, shard }
@@ -248,21 +247,12 @@ impl RoleState {
 }
 
 /// A request that is being served as master. See [`RoleState::begin_request`].
-pub(crate) struct MasterRequest<S: Deref<Target = RoleState>> {
-    state: S,
+pub(crate) struct MasterRequest<'a> {
+    state: &'a RoleState,
     shard: usize,
 }
 
-impl MasterRequest<&RoleState> {
-    /// Keeps the request counted after the borrow ends.
-    pub(crate) fn keep(self, state: &Arc<RoleState>) -> MasterRequest<Arc<RoleState>> {
-        let shard = self.shard;
-        std::mem::forget(self);
-        MasterRequest { state: state.clone(), shard }
-    }
-}
-
-impl<S: Deref<Target = RoleState>> Drop for MasterRequest<S> {
+impl Drop for MasterRequest<'_> {
     fn drop(&mut self) {
         let before = self.state.in_flight[self.shard].0.fetch_sub(1, Ordering::SeqCst);
         assert!(before > 0, "a request of the master ends that was not counted");

@@ -1,6 +1,6 @@
 //! The values that every handler gets and returns.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use skua_protocol::body::SubscriptionGroupConfig;
 use skua_protocol::quota::QuotaPermit;
@@ -28,6 +28,8 @@ pub(crate) struct RequestContext<'a> {
     /// A master that hands over its role waits for this request, so the request is served although
     /// the broker may not be master any more.
     pub is_in_flight: bool,
+    /// A send that needs a job leaves its request here, in case the job starts after a handover.
+    pub retry: Option<&'a OnceLock<Command>>,
 }
 
 impl RequestContext<'_> {

@@ -89,8 +89,14 @@ fn handle(call: &RequestContext<'_>, row: &HandlerSpec, request: Command) -> Ser
             let RequestContext { code, now, is_in_flight, .. } = *call;
             let handler = row.handler;
             ServiceOutcome::Blocking(Box::new(move || {
-                let call =
-                    &RequestContext { broker: &broker, peer: &peer, code, now, is_in_flight };
+                let call = &RequestContext {
+                    broker: &broker,
+                    peer: &peer,
+                    code,
+                    now,
+                    is_in_flight,
+                    retry: None,
+                };
                 handler(call, request)
             }))
         }

@@ -59,6 +59,7 @@ fn again(
                 code,
                 now: broker.clock.catch_up(),
                 is_in_flight,
+                retry: None,
             };
             match block_in_place(|| handler(&call, request.clone())) {
                 Err(RequestError::NotFetched(pending)) => Err(pending),
@@ -153,7 +154,8 @@ pub(super) fn with_optional(
     Ok(ServiceOutcome::Later(Box::pin(async move {
         let fetches = pin!(join_all(optional.0.into_iter().map(PendingRead::wait)));
         let _pins = select(fetches, broker.clock.sleep(OPTIONAL_FETCH_TIMEOUT_MS)).await;
-        let call = RequestContext { broker: &broker, peer: &peer, code, now, is_in_flight };
+        let call =
+            RequestContext { broker: &broker, peer: &peer, code, now, is_in_flight, retry: None };
         let answer = block_in_place(|| handler(&call, &request, &mut OptionalFetches::default()));
         answer.unwrap_or_else(|error| error.answer())
     })))

@@ -52,7 +52,7 @@ mod topic;
 mod transaction;
 mod waiting;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use skua_acl::forwarded;
 use skua_protocol::permission::RequiredPermission;
@@ -64,7 +64,7 @@ use crate::broker::Broker;
 use crate::broker::denied::is_send;
 use crate::broker::scheduled_tasks::note_outage;
 use crate::error::{QueueUnavailable, RequestError};
-use crate::role::Role;
+use crate::role::{MasterRequest, Role};
 use crate::tables::{METADATA_POSITION_FIELD, REWIND_POSITION_FIELD};
 use context::{RequestContext, reply};
 use handler_spec::{HandlerSpec, Promise, QueueOperation, RateLimitClass, ServedBy};
@@ -187,7 +187,7 @@ fn serve(
     {
         return ServiceOutcome::Reply(refusal.answer());
     }
-    let call = &RequestContext { broker, peer, code, now, is_in_flight: false };
+    let call = &RequestContext { broker, peer, code, now, is_in_flight: false, retry: None };
     if row.is_admin_change() && matches!(broker.role(), Role::Slave(_)) {
         let is_own = has_own_copy(broker, code) && !forwarded::is_forwarded(&request);
         return if is_own { run(call, &row, request) } else { forward::serve(call, request) };
@@ -262,40 +262,65 @@ fn asks_old_queue(broker: &Broker, row: &HandlerSpec) -> bool {
     })
 }
 
-/// Serves a request that only a master can serve. A master that hands over its role waits until the
-/// request is done.
+/// The facts of a request that decide whether this broker may serve it as master.
+#[derive(Clone, Copy)]
+struct LeadershipNeed {
+    is_one_way: bool,
+    is_of_tables: bool,
+}
+
+impl LeadershipNeed {
+    fn begin_request(self, broker: &Broker) -> Option<MasterRequest<'_>> {
+        let in_flight = broker.role.begin_request()?;
+        let leads = || {
+            let metadata_log = broker.metadata_log();
+            if self.is_of_tables {
+                metadata_log.leads_tables()
+            } else {
+                !metadata_log.has_lost_leadership()
+            }
+        };
+        (self.is_one_way || leads()).then_some(in_flight)
+    }
+}
+
+/// Serves a request that only a master can serve. A master that hands over its role waits while a thread
+/// works on the request. A job that starts after the handover serves its request again.
 fn serve_as_master(
     call: &RequestContext<'_>,
     row: &HandlerSpec,
     request: Command,
 ) -> ServiceOutcome {
     let broker = call.broker;
-    let leads = || {
-        let metadata_log = broker.metadata_log();
-        if row.agrees.is_of_tables() {
-            metadata_log.leads_tables()
-        } else {
-            !metadata_log.has_lost_leadership()
-        }
+    let needs = LeadershipNeed {
+        is_one_way: request.is_one_way(),
+        is_of_tables: row.agrees.is_of_tables(),
     };
-    match broker.role.begin_request() {
-        Some(in_flight) if request.is_one_way() || leads() => {
-            let call = &RequestContext { is_in_flight: true, ..*call };
+    match needs.begin_request(broker) {
+        Some(_in_flight) => {
+            // Sends are frequent and rarely need a job, so their handler makes the copy. But that
+            // handler does not see the original of a request for a static topic.
+            let is_copied_later = is_send(&request) && broker.tables.static_topics.is_empty();
+            let retry = if is_copied_later { OnceLock::new() } else { request.clone().into() };
+            let call = &RequestContext { is_in_flight: true, retry: Some(&retry), ..*call };
             let is_forwarded = row.agrees.is_of_tables() && forwarded::is_forwarded(&request);
             let mut outcome = run(call, row, request);
             if is_forwarded {
                 outcome = with_position(broker.clone(), row, outcome);
             }
-            match outcome {
-                ServiceOutcome::Blocking(work) => {
-                    let kept = in_flight.keep(&broker.role);
-                    ServiceOutcome::Blocking(Box::new(move || {
-                        let _kept = kept;
-                        work()
-                    }))
+            let ServiceOutcome::Blocking(work) = outcome else { return outcome };
+            // A client decides how long its job waits for a thread, so a handover must not wait for that.
+            let (broker, peer) = (broker.clone(), call.peer.clone());
+            ServiceOutcome::Blocking(Box::new(move || {
+                if let Some(_in_flight) = needs.begin_request(&broker) {
+                    return work();
                 }
-                outcome => outcome,
-            }
+                drop(work);
+                match retry.into_inner() {
+                    Some(request) => serve(&broker, &peer, request, broker.clock.catch_up()),
+                    None => reply(Err(RequestError::NoMaster)),
+                }
+            }))
         }
         _ if broker.role.forwards_to_master()
             && !(row.is_for_acting_slave() && !is_send(&request) && broker.is_acting(call.now)) =>

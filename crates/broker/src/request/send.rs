@@ -66,7 +66,7 @@ impl<E: Into<RequestError>> From<E> for SendAbort {
 const NEW_TOPIC_TYPES: [&str; 5] = ["FIFO", "DELAY", "TRANSACTION", "LITE", "PRIORITY"];
 
 pub(crate) fn send(call: &RequestContext<'_>, request: Command) -> ServiceOutcome {
-    let RequestContext { broker, peer, now, code, is_in_flight } = *call;
+    let RequestContext { broker, peer, now, code, is_in_flight, retry } = *call;
     let from = sender(&**peer, &request);
     let attempt = move |broker: &Arc<Broker>, peer: &dyn Peer, request: &Command, on_connection| {
         match (SendRequest { broker, peer, from, code, request, now, is_in_flight, on_connection })
@@ -79,6 +79,9 @@ pub(crate) fn send(call: &RequestContext<'_>, request: Command) -> ServiceOutcom
     };
     if let Some(outcome) = attempt(broker, &**peer, &request, true) {
         return outcome;
+    }
+    if let Some(retry) = retry {
+        retry.get_or_init(|| request.clone());
     }
     let (broker, peer) = (broker.clone(), peer.clone());
     ServiceOutcome::Blocking(Box::new(move || {

@@ -1,6 +1,7 @@
 use skua_protocol::body::TopicConfig;
 use skua_protocol::properties;
 use skua_protocol::service::Peer;
+use skua_protocol::service::{Service, ServiceOutcome};
 use skua_protocol::{Command, ResponseCode};
 
 use super::*;
@@ -36,6 +37,23 @@ fn switch(a: &TestBroker, b: &TestBroker, name_of_b: &str) {
 
 fn message(test: &TestBroker, properties: &str) -> Command {
     Command::request(&test.message("T", 0, properties)).with_body(b"body".as_slice())
+}
+
+#[test]
+fn a_job_that_waits_for_a_thread_does_not_hold_a_handover_and_goes_to_the_new_master() {
+    let (a, b) = pair();
+    let request = Command::request(&a.message("New", 0, "")).with_body(b"body".as_slice());
+    let mut outcome = a.broker.clone().serve(&(a.peer.clone() as _), request, a.now);
+    assert!(matches!(outcome, ServiceOutcome::Blocking(_)), "a new topic needs the disk");
+    switch(&a, &b, "b");
+    let end = a.broker.store.appended();
+    while let ServiceOutcome::Blocking(work) = outcome {
+        outcome = work();
+    }
+    let ServiceOutcome::Later(forwarded) = outcome else { panic!("it is not forwarded") };
+    assert_eq!(ready(forwarded).code, 0);
+    assert_eq!(a.broker.store.appended(), end);
+    assert!(b.broker.tables.topics.get("New").is_some());
 }
 
 #[test]
