@@ -58,8 +58,19 @@ jobs:
           path: target/packages
           if-no-files-found: error
 
+  advisories:
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@11d5960a326750d5838078e36cf38b85af677262 # v4.4.0
+        with:
+          persist-credentials: false
+      - uses: ./.github/debian
+        with:
+          command: ./test advisories
+
   publish:
-    needs: build
+    needs: [build, advisories]
     runs-on: ubuntu-latest
     timeout-minutes: 30
     permissions:

@@ -191,7 +191,14 @@ impl TlsSettings {
         server: Option<&Settings>,
     ) -> anyhow::Result<()> {
         if TlsConfig::KEYS.iter().all(|row| row.name != key) {
-            return Ok(server.map_or(Ok(()), |server| server.check_line(place, key, value))?);
+            let Some(server) = server else {
+                // A tool also reads the files of Java's programs, so it refuses only a wrong case.
+                let meant = TlsConfig::KEYS.iter().find(|row| row.name.eq_ignore_ascii_case(key));
+                return meant.map_or(Ok(()), |row| {
+                    bail!("{place}: {key} would have no effect: write {}", row.name)
+                });
+            };
+            return Ok(server.check_line(place, key, value)?);
         }
         self.config.take(key, value).map_err(|accepted| {
             anyhow::anyhow!("{place}: {key}={value} is wrong, accepted: {accepted}")
@@ -347,6 +354,12 @@ impl TlsSettings {
         }
         let config = &self.config;
         self.check_test_mode(&[("tls.client.authServer", config.client_auth_server)])?;
+        let server_name = config.client_server_name.clone().filter(|name| !name.is_empty());
+        ensure!(
+            server_name.is_none() || config.client_auth_server,
+            "{} would have no effect, because no server is checked: set tls.client.authServer=true",
+            self.named("tls.client.serverName")
+        );
         let options = ClientTlsOptions {
             test: config.test_mode,
             own: key_files(
@@ -356,7 +369,7 @@ impl TlsSettings {
             ),
             check_servers: config.client_auth_server,
             trust: path(&config.client_trust_cert_path),
-            server_name: config.client_server_name.clone().filter(|name| !name.is_empty()),
+            server_name,
         };
         Ok(Some(ClientTls::new(options).context("cannot use TLS for calls to others")?))
     }
