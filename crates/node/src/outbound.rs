@@ -158,7 +158,7 @@ impl BrokerRuntime for OutboundCalls {
         request: Command,
         timeout_ms: u64,
     ) -> BoxFuture<Result<Command, RpcError>> {
-        call(&self.to_replicas, addr, request, timeout_ms)
+        call(&self.to_replicas, addr, request.compacted(), timeout_ms)
     }
 
     fn forward(
@@ -208,7 +208,7 @@ impl BrokerRuntime for OutboundCalls {
         request: Command,
         timeout_ms: u64,
     ) -> BoxFuture<Result<Command, RpcError>> {
-        call(&self.client, addr, request, timeout_ms)
+        call(&self.client, addr, request.compacted(), timeout_ms)
     }
 
     fn origin(&self) -> Option<String> {

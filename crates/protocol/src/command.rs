@@ -113,6 +113,17 @@ impl Command {
         (self, len)
     }
 
+    /// For a request that is made of another one, and may outlive it in a queue. The result keeps at most
+    /// about twice its own bytes in memory. A long body is not copied, because it is most of its frame.
+    #[must_use]
+    pub fn compacted(self) -> Self {
+        if self.body.len() < crate::frame::REQUEST_HEADER_LEN_MAX {
+            self.without_frame().0
+        } else {
+            self
+        }
+    }
+
     pub fn one_way(mut self) -> Self {
         self.flag |= FLAG_ONE_WAY;
         self

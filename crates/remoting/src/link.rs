@@ -395,11 +395,11 @@ impl Peer for ConnectionHandle {
     }
 
     fn notify(&self, request: Command) -> bool {
-        self.send(request).is_ok()
+        self.send(request.compacted()).is_ok()
     }
 
     fn call(&self, request: Command, timeout_ms: u64) -> BoxFuture<Result<Command, PeerError>> {
-        let started = self.start_call(request, timeout_ms);
+        let started = self.start_call(request.compacted(), timeout_ms);
         Box::pin(async move { started?.answer().await })
     }
 
