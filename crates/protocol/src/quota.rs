@@ -146,6 +146,12 @@ impl FairQuota {
         (counts.taken, counts.by_holder.get(holder).copied().unwrap_or(0))
     }
 
+    /// The holder with the most parts. This visits all holders.
+    pub fn largest(&self) -> Option<QuotaOwner> {
+        let counts = lock(&self.0);
+        counts.by_holder.iter().max_by_key(|(_, own)| **own).map(|(holder, _)| holder.clone())
+    }
+
     /// Counts `amount` for `holder` until the result is dropped.
     pub fn take(&self, holder: QuotaOwner, amount: u64) -> QuotaPermit {
         let mut share = QuotaPermit { of: self.clone(), holder, amount: 0 };

@@ -259,10 +259,23 @@ impl MemoryPool {
 
     /// The room beyond the limit that is left for other clients, if one client has filled the pool.
     fn headroom(&self) -> Option<Headroom> {
-        let largest = lock(&self.largest).clone().filter(|_| !self.is_overrun())?;
-        let (all, most) = self.holders.taken_and_own(&largest);
-        let free = (2 * self.headroom).min(most).checked_sub(all - most)?;
-        Some(Headroom { largest, free })
+        if self.is_overrun() {
+            return None;
+        }
+        let mut largest = lock(&self.largest);
+        let counts = |holder: &Option<_>| Some(self.holders.taken_and_own(holder.as_ref()?));
+        // The largest client may have given its bytes back.
+        if counts(&largest).is_some_and(|(all, most)| 2 * most < all) {
+            *largest = self.holders.largest();
+        }
+        let (all, most) = counts(&largest)?;
+        let used = (all - most).min(self.held().saturating_sub(self.limit));
+        let free = (2 * self.headroom).checked_sub(used)?;
+        // A user and its address have half each at worst. Many equal clients must wait for each other.
+        largest
+            .clone()
+            .filter(|_| most > 0 && 3 * most >= all)
+            .map(|largest| Headroom { largest, free })
     }
 
     fn fits(&self, headroom: &Headroom, holder: &QuotaOwner, bytes: u64) -> bool {
@@ -308,15 +321,29 @@ impl MemoryPool {
             queue.position = place.0;
             return Some(place);
         }
-        let headroom = self.headroom()?;
+        // A waiter for most of the pool keeps others out like a client that has filled it.
+        let behind_long_waiter = || {
+            let free = self.limit.saturating_sub(self.held());
+            (first.bytes > self.headroom).then(|| Headroom { largest: first.holder.clone(), free })
+        };
+        let place = self
+            .first_that_fits(queue, self.headroom())
+            .or_else(|| self.first_that_fits(queue, behind_long_waiter()))?;
+        self.held.fetch_add(queue.waiters[&place].bytes, SeqCst);
+        Some(place)
+    }
+
+    fn first_that_fits(
+        &self,
+        queue: &FairQueue,
+        headroom: Option<Headroom>,
+    ) -> Option<FairQueuePosition> {
+        let headroom = headroom?;
         if queue.clients.keys().all(|client| *client == headroom.largest) {
             return None;
         }
         let mut waiters = queue.waiters.iter();
-        let (&place, waiter) =
-            waiters.find(|(_, it)| self.fits(&headroom, &it.holder, it.bytes))?;
-        self.held.fetch_add(waiter.bytes, SeqCst);
-        Some(place)
+        waiters.find(|(_, it)| self.fits(&headroom, &it.holder, it.bytes)).map(|(place, _)| *place)
     }
 
     /// Changes the queue, and then gives bytes to its first waiters.
@@ -553,17 +580,20 @@ mod tests {
     /// Client 1 and its address, client 2, take what they can and give bytes back only at random.
     #[test]
     fn a_small_client_waits_only_while_the_pool_is_overrun() {
-        for seed in 0..200 {
+        for seed in 0..300 {
             let (pool, mut random) =
                 (MemoryPool::new("test", 100, 25, STALL_TIMEOUT), skua_seeds::Random(seed));
-            let mut first = pool.lease();
-            assert!(reserve(&mut first, 100, 1));
             let (mut hostile, mut small) = (Vec::new(), pool.lease());
             for step in 0..200 {
                 let (mut lease, bytes) = (pool.lease(), 1 + random.below(60));
                 match random.below(5) {
-                    0 => lease.set_for(bytes, || QuotaOwner::at([10, 0, 0, 1].into())),
-                    client @ (1 | 2) => _ = reserve(&mut lease, bytes, client as u8),
+                    // Answers need no reservation, but an address gets no long ones.
+                    0 | 1 if seed % 2 == 0 => {
+                        lease.set_for(bytes, || QuotaOwner::at([10, 0, 0, 1].into()))
+                    }
+                    client @ 0..3 if seed % 2 == 1 => {
+                        _ = reserve(&mut lease, bytes, client.max(1) as u8)
+                    }
                     _ if hostile.is_empty() => {}
                     _ => drop(hostile.swap_remove(random.below(hostile.len() as u64) as usize)),
                 }
@@ -574,7 +604,7 @@ mod tests {
                     assert!(pool.is_overrun(), "seed {seed}, step {step}");
                 }
             }
-            drop((first, hostile, small));
+            drop((hostile, small));
             assert_eq!(
                 (pool.held(), pool.holders.taken_and_own(&QuotaOwner::User("".into())).0),
                 (0, 0)
