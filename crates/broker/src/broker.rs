@@ -29,6 +29,7 @@ mod statistics;
 pub(crate) mod stuck;
 pub(crate) mod transactions;
 
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -125,6 +126,8 @@ pub struct Broker {
     pub(crate) address_warnings: AddressWarnings,
     /// The bytes of the long polls that wait at the master for clients of this broker.
     pub(crate) forwarded_polls: FairQuota,
+    /// Counts the answers to forwarded requests that came after their master was replaced.
+    pub(crate) former_master_answers: AtomicU64,
     /// The bytes of the requests that collect answers from all members of a group.
     pub(crate) collected_answers: FairQuota,
     /// The bytes of the SQL filters that unanswered pulls and pops have brought.
@@ -273,6 +276,7 @@ impl Broker {
             authorizer,
             address_warnings: AddressWarnings::default(),
             forwarded_polls: FairQuota::default(),
+            former_master_answers: AtomicU64::new(0),
             collected_answers: FairQuota::default(),
             request_filters: FairQuota::default(),
             whole_registration: RegisterBodyCache::default(),

@@ -438,7 +438,7 @@ impl Connection {
                 continue;
             }
             let mut ticket = ResponseContext::new(&command, bytes, now);
-            let header_len = bytes - command.body.len();
+            let header_len = ticket.header_len;
             ticket.is_over_limit = self.lacks_answer_room
                 && self.limits().pools.answers.is_overrun_by(&self.peer.holder());
             if self.read.batch.len as usize > bytes + SHARED_BYTES_MAX {
@@ -603,7 +603,8 @@ impl Connection {
         self.settle(ticket, outcome);
     }
 
-    fn settle(&mut self, ticket: ResponseContext, outcome: ServiceOutcome) {
+    fn settle(&mut self, mut ticket: ResponseContext, outcome: ServiceOutcome) {
+        ticket.is_job = matches!(outcome, ServiceOutcome::Blocking(_));
         match outcome {
             ServiceOutcome::Reply(answer) => self.answer(&ticket, answer),
             ServiceOutcome::Later(future) => {

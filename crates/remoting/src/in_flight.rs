@@ -39,6 +39,28 @@ impl InFlightRequests {
         self.0.take().into_iter().flatten().filter_map(|request| request.ticket)
     }
 
+    /// Whether a request must go on after the end of its connection.
+    pub(crate) fn has_outliving(&self) -> bool {
+        self.0.iter().flatten().any(InFlightRequest::outlives_connection)
+    }
+
+    /// Lets these requests go on in a task, for example until a replica has forwarded them. `lease`
+    /// counts them until then.
+    pub(crate) fn detach(&mut self, lease: impl Send + 'static) {
+        let outliving =
+            self.0.take().into_iter().flatten().filter(InFlightRequest::outlives_connection);
+        let rests = FuturesUnordered::from_iter(outliving.map(async |request| {
+            // A job that asks for a second thread is rare, and it ends here.
+            if let ServiceOutcome::Later(rest) = request.await.outcome {
+                rest.await;
+            }
+        }));
+        tokio::spawn(async move {
+            let _lease = lease;
+            rests.count().await
+        });
+    }
+
     pub(crate) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<FinishedRequest>> {
         self.0.as_mut().map_or(Poll::Ready(None), |requests| requests.poll_next_unpin(cx))
     }
@@ -51,6 +73,9 @@ pub(crate) struct ResponseContext {
     pub one_way: bool,
     pub bytes: usize,
     pub field_count: usize,
+    pub header_len: usize,
+    /// The request waits for a thread or runs on one.
+    pub is_job: bool,
     /// Set if the request keeps the bytes of other frames in memory.
     pub batch: Option<ReadBatch>,
     /// See [`MemoryPools::large_polls`](crate::pool::MemoryPools::large_polls).
@@ -73,6 +98,8 @@ impl ResponseContext {
             one_way,
             bytes,
             field_count,
+            header_len: bytes - request.body.len(),
+            is_job: false,
             batch: None,
             permit,
             read_at,
@@ -126,11 +153,16 @@ impl ResponseContext {
         })
     }
 
-    /// False for the frequent requests whose answers are always short. They pass while others wait
-    /// for memory, so consumers that read slowly do not delay producers, commits and elections.
+    /// False for the requests without a long answer. They pass while others wait for memory, so
+    /// consumers that read slowly do not delay producers, commits and elections.
     pub(crate) fn needs_turn(&self) -> bool {
+        !self.has_short_answer() && !self.one_way
+    }
+
+    /// True for the frequent requests whose answers are always short.
+    fn has_short_answer(&self) -> bool {
         use RequestCode as Code;
-        let is_short = matches!(
+        matches!(
             RequestCode::from_i32(self.code),
             Some(
                 Code::SendMessage
@@ -148,8 +180,7 @@ impl ResponseContext {
                     | Code::BrokerHeartbeat
                     | Code::ControllerGetReplicaInfo
             )
-        );
-        !is_short && !self.one_way
+        )
     }
 }
 
@@ -172,6 +203,13 @@ pub(crate) struct FinishedRequest {
     pub was_blocking: bool,
     pub outcome: ServiceOutcome,
     pub lease: Option<MemoryLease>,
+}
+
+impl InFlightRequest {
+    /// Clients often close their connection right after a one-way send or commit.
+    fn outlives_connection(&self) -> bool {
+        self.ticket.as_ref().is_some_and(|it| it.one_way && it.has_short_answer())
+    }
 }
 
 impl Future for InFlightRequest {

@@ -7,6 +7,7 @@
 use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use futures_util::future::{Either, select};
 use skua_acl::forwarded;
@@ -33,7 +34,7 @@ const RETRY_DELAY_MS: i64 = 50;
 const APPLY_POLL_INTERVAL_MS: i64 = 10;
 /// Longest wait for the answer, in addition to the poll time of the request.
 const RESPONSE_TIMEOUT_MS: i64 = 10_000;
-/// Longest wait for the answer after another broker has become master. It is short, because a lost
+/// Longest silence of a master after another broker has replaced it. It is short, because a lost
 /// machine never answers, and the client needs time to repeat its request.
 const FORMER_MASTER_TIMEOUT_MS: i64 = 250;
 /// Leaves room for other requests in the connection to the master.
@@ -139,6 +140,7 @@ pub(super) fn serve(call: &RequestContext<'_>, request: Command) -> ServiceOutco
         Ok(lasting) => lasting,
         Err(refusal) => return ServiceOutcome::Reply(refusal.answer()),
     };
+    let request = request.compacted();
     // A request without a client's address would get this broker's signature.
     let mut request = match forwarded::client(&request) {
         Some(_) => request,
@@ -206,12 +208,12 @@ async fn call_master(
                         None => call.await,
                     }
                 });
+                let is_replaced = || broker.master_address().is_some_and(|it| it != master);
                 let replaced = async {
-                    let is_replaced = || broker.master_address().is_some_and(|it| it != master);
                     broker.wait_for(|_| is_replaced()).await;
                     // A takeover has waited for the answers already.
                     if !takes_over {
-                        broker.clock.sleep(FORMER_MASTER_TIMEOUT_MS).await;
+                        former_master_is_silent(broker).await;
                     }
                 };
                 let answer = match select(call, pin!(replaced)).await {
@@ -220,6 +222,9 @@ async fn call_master(
                     Either::Right(_) if is_poll => continue,
                     Either::Right(_) => Err(RpcError::NoAnswer("it has been replaced".into())),
                 };
+                if answer.is_ok() && is_replaced() {
+                    broker.former_master_answers.fetch_add(1, Relaxed);
+                }
                 match answer {
                     Ok(answer) if answer.fields.get(NOT_ACCEPTED_FIELD).is_none() => {
                         return Some(answer);
@@ -240,6 +245,17 @@ async fn call_master(
             return None;
         }
         broker.clock.sleep(pause_ms.min(left_ms)).limit(pin!(changed)).await;
+    }
+}
+
+/// A former master that still answers is working through its queue, and will return each request.
+async fn former_master_is_silent(broker: &Broker) {
+    loop {
+        let before = broker.former_master_answers.load(Relaxed);
+        broker.clock.sleep(FORMER_MASTER_TIMEOUT_MS).await;
+        if broker.former_master_answers.load(Relaxed) == before {
+            return;
+        }
     }
 }
 

@@ -79,12 +79,14 @@ impl Connection {
         // Nobody would read a report.
         holders.iter().for_each(|holder| self.shared().reports.cancel(self.peer.id(), holder));
         self.blocking_waiting.retain(|(ticket, _)| ticket.one_way && !ticket.is_report());
-        let jobs = self.blocking_started + self.blocking_waiting.len();
-        if self.memory.leave_to_jobs(&self.registration, jobs) {
+        let has_work = self.blocking_started + self.blocking_waiting.len() > 0
+            || self.under_way.has_outliving();
+        if has_work && self.memory.leave_to_jobs(&self.registration) {
             while let Some((ticket, job)) = self.blocking_waiting.pop_front() {
                 self.submit(ticket, job);
             }
-        } else {
+            self.under_way.detach(self.memory.share_lease(&self.registration));
+        } else if has_work {
             let client = self.peer.remote_addr();
             skua_coverage::warn!(%client, "the waiting requests of a closed connection are dropped, because the pool for long requests is full");
             holders.iter().for_each(|holder| self.shared().blocking.cancel(self.peer.id(), holder));

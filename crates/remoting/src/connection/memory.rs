@@ -182,6 +182,7 @@ impl ConnectionMemory {
 
     /// Counts a request that is not answered at once.
     pub(crate) fn hold(&mut self, ticket: &ResponseContext) {
+        self.short_bytes += copies_of(ticket);
         if let Some(batch) = ticket.batch {
             *self.batches.entry(batch).or_insert_with(|| {
                 self.short_bytes += u64::from(batch.len);
@@ -201,17 +202,17 @@ impl ConnectionMemory {
 
     /// Counts the unanswered requests for the jobs that outlive the connection, such as one-way sends.
     /// Returns false if the pool has no room for them.
-    pub(crate) fn leave_to_jobs(&mut self, of: &ConnectionRegistration, jobs: usize) -> bool {
-        let Some(leases) = self.leases.as_ref().filter(|_| jobs > 0) else { return true };
+    pub(crate) fn leave_to_jobs(&mut self, of: &ConnectionRegistration) -> bool {
         let (pool, more) = (&of.shared.limits.pools.long_requests, self.short_bytes);
         let has_room = !pool.is_full() && pool.held() + more <= pool.limit();
         if has_room {
-            lock(&leases.long_requests).set_for(self.long_bytes + more, || of.holder());
+            lock(&self.share_lease(of)).set_for(self.long_bytes + more, || of.holder());
         }
         has_room
     }
 
     pub(crate) fn release(&mut self, ticket: &ResponseContext) {
+        self.short_bytes -= copies_of(ticket);
         if let Some(Entry::Occupied(mut requests)) = ticket.batch.map(|it| self.batches.entry(it)) {
             *requests.get_mut() -= 1;
             if *requests.get() == 0 {
@@ -283,6 +284,13 @@ impl ConnectionMemory {
 
 fn memory_of(ticket: &ResponseContext) -> u64 {
     ticket.bytes as u64 + FIELD_OVERHEAD * ticket.field_count as u64 + REQUEST_OVERHEAD
+}
+
+/// The memory for the decoded fields of a job. They are copied for a later check of the rights, and for
+/// a retry after a handover.
+fn copies_of(ticket: &ResponseContext) -> u64 {
+    let copies = if ticket.is_job { 3 } else { 0 };
+    copies * (ticket.header_len as u64 + FIELD_OVERHEAD * ticket.field_count as u64)
 }
 
 /// Whether an unanswered request must leave its pool soon. A long poll may stay, also with a long filter.
