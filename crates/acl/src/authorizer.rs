@@ -329,7 +329,7 @@ impl Authorizer {
         // Otherwise a stranger could leave a user behind for the time after the reports.
         if RequestCode::from_i32(request.code).is_some_and(|code| {
             matches!(code.right(), RequiredPermission::Users(_))
-                || controls_replicas(code) && self.rules.brokers.is_some()
+                || controls_replicas(code, request) && self.rules.brokers.is_some()
         }) {
             return Err(refusal);
         }
@@ -392,7 +392,7 @@ impl Authorizer {
         if rules.authorization && !rules.authorization_white.0.contains(&request.code) {
             self.authorize(request, from)?;
             if let Some(code) =
-                RequestCode::from_i32(request.code).filter(|it| controls_replicas(*it))
+                RequestCode::from_i32(request.code).filter(|it| controls_replicas(*it, request))
                 && visitor.signer == Signer::Other
             {
                 return Err(AuthError::ControlsReplicas(code.name()));
@@ -829,10 +829,12 @@ impl Authorizer {
     }
 }
 
-/// True for the commands that servers give to a broker, and for a handover. They can tell a replica who its
-/// master is, and that master gets the new passwords that the replica forwards.
-fn controls_replicas(code: RequestCode) -> bool {
+/// True for the commands that servers give to a broker, and for changes of the master or of members. They
+/// can tell a replica who its master is, and that master gets the new passwords that the replica forwards.
+fn controls_replicas(code: RequestCode, request: &Command) -> bool {
+    let is_change = |(name, value): (&str, &str)| name == "action" && value != "status";
     code == RequestCode::HandOver
+        || code == RequestCode::RaftControl && request.fields.iter().any(is_change)
         || code.is_from_brokers() && code.right() == RequiredPermission::Cluster(&[Action::Update])
 }
 

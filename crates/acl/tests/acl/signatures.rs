@@ -351,5 +351,11 @@ fn only_brokers_and_super_users_tell_a_replica_who_its_master_is() {
             assert!(may(code, &admin) && !may(code, &ann), "{code:?}");
             assert!(say(&authorizer, &request(code), NOW).is_err(), "{code:?}");
         }
+        for action in ["status", "transfer", "remove"] {
+            let fields = ExtFields::from_iter([("action", action)]);
+            let mut request = Command::raw_request(RequestCode::RaftControl, fields);
+            ann.sign_for(&mut request, here(), NOW);
+            assert_eq!(say(&authorizer, &request, NOW).is_ok(), action == "status");
+        }
     }
 }

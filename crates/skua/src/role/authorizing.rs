@@ -11,6 +11,7 @@ use skua_acl::{
 };
 use skua_broker::{Broker, deny, has_replica_at};
 use skua_node::JavaSlaves;
+use skua_protocol::names::SKUA_NAMESPACE;
 use skua_protocol::permission::RequiredPermission;
 use skua_protocol::quota::QuotaOwner;
 use skua_protocol::request::{Vouch, VouchResponse};
@@ -332,7 +333,9 @@ fn vouch(authorizer: &Authorizer, request: &Command, peer: &dyn Peer, now: Milli
     let mut cause = None;
     // Tools send new passwords to each registered broker, so a stranger must not register meanwhile.
     let is_protected = RequestCode::from_i32(came.code).is_some_and(|code| {
-        code.is_from_brokers() || matches!(code.right(), RequiredPermission::Users(_))
+        code.is_from_brokers()
+            || matches!(code.right(), RequiredPermission::Users(_))
+            || came.fields.get("namespace") == Some(SKUA_NAMESPACE)
     });
     if authorizer.only_reports() && !is_protected && matches!(signer, "other" | "nobody") {
         let what = RequestCode::from_i32(came.code).map_or("UNKNOWN", RequestCode::name);
