@@ -7,6 +7,7 @@ mod generator;
 mod grpc;
 mod schema;
 mod stranger;
+mod swarm;
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -34,15 +35,20 @@ const CONTROLLER_REQUEST_BYTES_MAX: usize = 32 << 10;
 /// The requests of a seed. Seeds 0 and 1 share the whole table. Most others take a small part,
 /// because one request can undo the harm of another.
 fn requests_of(seed: u64) -> Vec<RequestKind> {
-    let only = std::env::var("REQUEST").ok();
+    let takes_all = std::env::var_os("REQUEST").is_some();
     let parts = if seed % 32 < 2 { 2 } else { 12 };
     let mut kinds = Vec::from_iter(RequestKind::all());
-    kinds.retain(|&kind| match &only {
-        Some(only) => only.split(',').any(|name| name == kind.to_string()),
-        None => random_for(!(seed / 2), kind).below(parts) == seed % 2,
+    kinds.retain(|&kind| {
+        is_chosen(kind) && (takes_all || random_for(!(seed / 2), kind).below(parts) == seed % 2)
     });
     kinds.sort_by_key(|&kind| random_for(seed, kind).number());
     kinds
+}
+
+/// The variable `REQUEST` limits a search to some requests.
+fn is_chosen(kind: RequestKind) -> bool {
+    let only = std::env::var("REQUEST").ok();
+    only.is_none_or(|only| only.split(',').any(|name| name == kind.to_string()))
 }
 
 /// Each request has its own numbers, so that a new row in the table changes no other cases.

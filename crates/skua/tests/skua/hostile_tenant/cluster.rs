@@ -10,16 +10,18 @@ use anyhow::{Context, Result, ensure};
 use bytes::BytesMut;
 use serde_json::{Value, json};
 use skua_acl::Credentials;
+use skua_grpc::proto::Code;
 use skua_interop::{
-    Broker, Controllers, Kind, Namesrv, Process, Scene, Tuning, free_port, grpc_of, wire,
+    Broker, Controllers, Kind, Namesrv, Process, Proxy, Scene, Tuning, free_port, grpc_of, wire,
 };
 use skua_protocol::{Command, RequestCode, frame};
 
-use super::grpc::{GrpcClient, Method};
+use super::generator::{Case, Generator};
+use super::grpc::{self, GrpcClient, Method};
 use super::schema::RequestKind;
 
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
-const MEMORY_LIMIT_MIB: u64 = 64;
+pub(super) const MEMORY_LIMIT_MIB: u64 = 64;
 /// Longer than the period of the broker's work on its tables.
 const IDLE: Duration = Duration::from_millis(1200);
 /// The processor time in which an idle broker must come to rest, in hundredths of a second.
@@ -153,6 +155,18 @@ fn eventually<T>(mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
     }
 }
 
+fn send_as_bob_by_grpc(addr: &str) -> Result<()> {
+    let method = grpc::methods().find(|it| it.name() == "SendMessage").context("no such call")?;
+    let mut bob = GrpcClient::connect(addr, method)?;
+    (bob.user, bob.password) = ("bob", "bob-pw");
+    let topic = [("messages.topic.name", "bob-topic".to_owned())];
+    let answer =
+        bob.call(&mut Generator::new(RequestKind::Grpc(method), topic.into()), &Case::new())?;
+    let status = grpc::status(&answer).context("no status")?;
+    ensure!(status.code() == Code::Ok, "{status:?}");
+    Ok(())
+}
+
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Topology {
     Single,
@@ -167,6 +181,7 @@ pub(super) struct Cluster {
     pub(super) namesrv: Namesrv,
     pub(super) controller: Option<Controllers>,
     pub(super) brokers: Vec<Broker>,
+    pub(super) proxy: Option<Proxy>,
     /// The physical offset of a message of `bob`.
     foreign_offset: String,
     bobs_view: Vec<String>,
@@ -204,7 +219,8 @@ impl Cluster {
         };
         let brokers = (0..size).map(start).collect();
         let (foreign_offset, bobs_view) = Default::default();
-        let mut cluster = Self { namesrv, controller, brokers, foreign_offset, bobs_view };
+        let mut cluster =
+            Self { namesrv, controller, brokers, proxy: None, foreign_offset, bobs_view };
         for user in ["eve", "bob"] {
             eventually(|| cluster.create_tenant(user))?;
         }
@@ -219,6 +235,18 @@ impl Cluster {
         })?;
         cluster.bobs_view = eventually(|| cluster.read_as_bob())?;
         Ok(cluster)
+    }
+
+    pub(super) fn start_proxy(&mut self, scene: &Scene) -> Result<()> {
+        let account = json!({ "accessKey": "inner", "secretKey": "inner-pw" }).to_string();
+        let settings = format!(
+            r#""memoryLimitMiB": {MEMORY_LIMIT_MIB}, "innerClientAuthenticationCredentials": {},"#,
+            json!(account)
+        );
+        let proxy = Proxy::start(scene, "proxy", &self.namesrv.addr, &settings);
+        eventually(|| send_as_bob_by_grpc(&proxy.addr))?;
+        self.proxy = Some(proxy);
+        Ok(())
     }
 
     fn create_tenant(&self, user: &str) -> Result<Command> {
@@ -319,6 +347,64 @@ impl Cluster {
         learned
     }
 
+    /// Makes the answers to `eve` long and her requests costly, with many queues, offsets and consumers,
+    /// and with long messages. The consumers leave when the result is dropped.
+    pub(super) fn enlarge_eves_state(&self) -> Result<Client> {
+        let mut eve = self.connect("eve")?;
+        let queues = "topic=eve-topic&readQueueNums=512&writeQueueNums=512&perm=6&topicFilterType=SINGLE_TAG";
+        eve.ask(RequestCode::UpdateAndCreateTopic, queues, "")?;
+        for nth in 0..200 {
+            let commit =
+                format!("consumerGroup=eve-group&topic=eve-topic&queueId={nth}&commitOffset=0");
+            eve.ask(RequestCode::UpdateConsumerOffset, &commit, "")?;
+        }
+        for _ in 0..32 {
+            let fields = "a=eve-group&b=eve-topic&e=0&f=0&g=1&h=0&i=KEYS\u{1}eve-x";
+            eve.ask(RequestCode::SendMessageV2, fields, &"x".repeat(200_000))?;
+        }
+        for nth in 0..100 {
+            let groups = json!([{ "groupName": "eve-group", "subscriptionDataSet": [{ "topic": "eve-topic" }] }]);
+            let id = format!("eve-{nth:0>1000}");
+            let beat =
+                json!({ "clientID": id, "consumerDataSet": groups, "producerDataSet": groups });
+            eve.ask(RequestCode::HeartBeat, "", &beat.to_string())?;
+        }
+        Ok(eve)
+    }
+
+    /// `bob` and the administrator do their usual work once. They use the server at `near` if they can.
+    pub(super) fn longest_wait_of_others(&self, near: &str) -> Result<Duration> {
+        let is_near = |broker: &&Broker| broker.addr == near || grpc_of(&broker.addr) == near;
+        let broker = &self.brokers.iter().find(is_near).unwrap_or(&self.brokers[0]).addr;
+        let proxy = self.proxy.as_ref().filter(|it| it.addr == near);
+        let grpc = proxy.map_or_else(|| grpc_of(broker), |it| it.addr.clone());
+        let queue = "topic=bob-topic&queueId=0";
+        let send_and_read = || {
+            let mut bob = Client::connect(broker, "bob")?;
+            let offset = field(&bob.send("bob-topic", 0, "")?, "queueOffset");
+            let pull = format!(
+                "{queue}&consumerGroup=bob-group&queueOffset={offset}&maxMsgNums=1&sysFlag=4&subscription=*"
+            );
+            eventually(|| bob.ask(RequestCode::PullMessage, &pull, "")).map(drop)
+        };
+        let ask =
+            |addr: &str, user, code| Client::connect(addr, user)?.ask(code, queue, "").map(drop);
+        let steps: [(&str, &dyn Fn() -> Result<()>); 5] = [
+            ("a route", &|| ask(&self.namesrv.addr, "bob", RequestCode::GetRouteInfoByTopic)),
+            ("a send and its pull", &send_and_read),
+            ("a send by gRPC", &|| send_as_bob_by_grpc(&grpc)),
+            ("a report", &|| ask(broker, "admin", RequestCode::GetTopicStatsInfo)),
+            ("a change of rights", &|| self.create_tenant("bob").map(drop)),
+        ];
+        let mut longest = Duration::ZERO;
+        for (name, step) in steps {
+            let start = Instant::now();
+            step().with_context(|| format!("{name} of the others fails"))?;
+            longest = longest.max(start.elapsed());
+        }
+        Ok(longest)
+    }
+
     fn read_as_bob(&self) -> Result<Vec<String>> {
         let first =
             self.connect("bob")?.ask(RequestCode::GetMinOffset, "topic=bob-topic&queueId=0", "")?;
@@ -347,10 +433,14 @@ impl Cluster {
         Ok(view)
     }
 
-    /// The processes of the brokers and of the controller.
+    /// The processes of the brokers, the controller and the proxy.
     fn processes(&self) -> impl Iterator<Item = &Process> {
         let controllers = self.controller.iter().flat_map(|it| &it.processes);
-        self.brokers.iter().map(|it| &it.process).chain(controllers)
+        self.brokers
+            .iter()
+            .map(|it| &it.process)
+            .chain(controllers)
+            .chain(self.proxy.iter().map(|it| &it.process))
     }
 
     /// The most memory of one of these processes that the kernel cannot take back.

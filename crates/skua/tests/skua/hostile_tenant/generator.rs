@@ -66,6 +66,22 @@ impl Generator {
         generator
     }
 
+    /// From now on, pulls, pops and notifications wait for messages of an empty queue.
+    pub(super) fn make_polls_wait(&mut self) {
+        let fields = self.fields();
+        let waits = [
+            ("pollTime", "20000"),
+            ("suspendTimeoutMillis", "20000"),
+            ("long_polling_timeout.seconds", "20"),
+        ];
+        if let Some(wait) = waits.into_iter().find(|(name, _)| fields.contains_key(*name)) {
+            let now = jiff::Timestamp::now().as_millisecond().to_string();
+            let all = [wait, ("sysFlag", "6"), ("queueId", "1"), ("message_queue.id", "1")];
+            self.learned.extend(all.map(|(name, value)| (name, value.to_owned())));
+            self.learned.insert("bornTime", now);
+        }
+    }
+
     pub(super) fn is_full(&self) -> bool {
         self.len >= REQUEST_LEN_SOFT_MAX
     }

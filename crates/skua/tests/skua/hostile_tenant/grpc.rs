@@ -160,7 +160,7 @@ pub(super) struct GrpcClient {
     connection: h2::client::SendRequest<Bytes>,
     runtime: Runtime,
     method: Method,
-    /// Signs as `eve`.
+    pub(super) user: &'static str,
     pub(super) password: &'static str,
     /// The bytes of all calls.
     pub(super) sent: usize,
@@ -176,16 +176,12 @@ impl GrpcClient {
             tokio::spawn(driver);
             anyhow::Ok(connection)
         })?;
-        Ok(Self { connection, runtime, method, password: "eve-pw", sent: 0 })
+        Ok(Self { connection, runtime, method, user: "eve", password: "eve-pw", sent: 0 })
     }
 
     /// Returns the body of the answer, which is empty for a cancelled long poll.
     pub(super) fn call(&mut self, generator: &mut Generator, case: &Case) -> Result<Bytes> {
-        generator.len = 0;
-        let message = encode(generator, self.method.input_type(), "", case);
-        let id = generator.value(CLIENT_ID, &Schema::Text, case);
-        let id = id.as_str().unwrap_or_default().bytes().filter(|byte| !byte.is_ascii_control());
-        let id = Vec::from_iter(id.take(HEADER_LEN_MAX));
+        let (id, message) = self.client_id_and_message(generator, case);
         let is_long_poll = case.keys().any(|name| name.starts_with("long_polling_timeout"));
         let answer = self.exchange(self.method, &id, &message, is_long_poll)?;
         if status(&answer).is_none_or(|status| status.code() != Code::UnrecognizedClientType) {
@@ -199,6 +195,65 @@ impl GrpcClient {
         self.exchange(self.method, &id, &message, is_long_poll)
     }
 
+    /// The frames of the `nth` call on a [`raw_connection`].
+    pub(super) fn raw_call(
+        &self,
+        generator: &mut Generator,
+        case: &Case,
+        nth: usize,
+        is_reset: bool,
+    ) -> Vec<u8> {
+        let (id, message) = self.client_id_and_message(generator, case);
+        let path = format!("/{SERVICE_NAME}/{}", self.method.name());
+        let pseudo =
+            [(":method", "POST"), (":scheme", "http"), (":authority", "broker"), (":path", &path)];
+        let mut block = Vec::new();
+        for (name, value) in
+            pseudo.map(|(name, it)| (name, it.into())).into_iter().chain(self.headers(&id))
+        {
+            // A literal without indexing (RFC 7541, 6.2.2).
+            block.push(0);
+            for text in [name.as_bytes(), &value] {
+                block.push(text.len().min(127) as u8);
+                if let Some(rest) = text.len().checked_sub(127) {
+                    encoding::encode_varint(rest as u64, &mut block);
+                }
+                block.extend_from_slice(text);
+            }
+        }
+        let stream = 2 * nth as u32 + 1;
+        let mut out = raw_frame(HEADERS, END_HEADERS, stream, &block);
+        for part in with_length(&message).chunks(16 << 10) {
+            out.extend(raw_frame(DATA, 0, stream, part));
+        }
+        out.extend(raw_frame(DATA, END_STREAM, stream, &[]));
+        if is_reset {
+            out.extend(raw_frame(RST_STREAM, 0, stream, &CANCEL.to_be_bytes()));
+        }
+        out
+    }
+
+    fn client_id_and_message(&self, generator: &mut Generator, case: &Case) -> (Vec<u8>, Vec<u8>) {
+        generator.len = 0;
+        let message = encode(generator, self.method.input_type(), "", case);
+        let id = generator.value(CLIENT_ID, &Schema::Text, case);
+        let id = id.as_str().unwrap_or_default().bytes().filter(|byte| !byte.is_ascii_control());
+        (Vec::from_iter(id.take(HEADER_LEN_MAX)), message)
+    }
+
+    fn headers(&self, client_id: &[u8]) -> [(&'static str, Vec<u8>); 4] {
+        let time = jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ").to_string();
+        let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, self.password.as_bytes());
+        let signature = Bytes::copy_from_slice(hmac::sign(&key, time.as_bytes()).as_ref());
+        let signed = format!("MQv2-HMAC-SHA1 Credential={}, Signature={signature:X}", self.user);
+        [
+            ("content-type", "application/grpc".into()),
+            (CLIENT_ID, client_id.into()),
+            ("x-mq-date-time", time.into()),
+            ("authorization", signed.into()),
+        ]
+    }
+
     fn exchange(
         &mut self,
         method: Method,
@@ -206,20 +261,11 @@ impl GrpcClient {
         message: &[u8],
         is_long_poll: bool,
     ) -> Result<Bytes> {
-        let frame = [&[0][..], &(message.len() as u32).to_be_bytes(), message].concat();
+        let frame = with_length(message);
         self.sent += frame.len() + client_id.len();
-        let time = jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ").to_string();
-        let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, self.password.as_bytes());
-        let signature = Bytes::copy_from_slice(hmac::sign(&key, time.as_bytes()).as_ref());
-        let head = http::Request::post(format!("http://broker/{SERVICE_NAME}/{}", method.name()))
-            .header("content-type", "application/grpc")
-            .header(CLIENT_ID, client_id)
-            .header("x-mq-date-time", time)
-            .header(
-                "authorization",
-                format!("MQv2-HMAC-SHA1 Credential=eve, Signature={signature:X}"),
-            )
-            .body(())?;
+        let head = http::Request::post(format!("http://broker/{SERVICE_NAME}/{}", method.name()));
+        let headers = self.headers(client_id).into_iter();
+        let head = headers.fold(head, |head, (name, value)| head.header(name, value)).body(())?;
         let exchange = async {
             let (answer, mut stream) =
                 self.connection.clone().ready().await?.send_request(head, false)?;
@@ -238,6 +284,38 @@ impl GrpcClient {
             tokio::time::timeout(PATIENCE, exchange).await.context("no answer")?
         })
     }
+}
+
+fn with_length(message: &[u8]) -> Vec<u8> {
+    [&[0][..], &(message.len() as u32).to_be_bytes(), message].concat()
+}
+
+// The types, flags and codes of HTTP/2's frames (RFC 9113).
+const DATA: u8 = 0;
+const HEADERS: u8 = 1;
+const RST_STREAM: u8 = 3;
+const SETTINGS: u8 = 4;
+const WINDOW_UPDATE: u8 = 8;
+const END_STREAM: u8 = 1;
+const ACK: u8 = 1;
+const END_HEADERS: u8 = 4;
+const CANCEL: u32 = 8;
+
+fn raw_frame(kind: u8, flags: u8, stream: u32, data: &[u8]) -> Vec<u8> {
+    [&(data.len() as u32).to_be_bytes()[1..], &[kind, flags], &stream.to_be_bytes(), data].concat()
+}
+
+/// The start of a connection whose client never has to read, because it opens all windows at once.
+pub(super) fn raw_connection() -> Vec<u8> {
+    let window = (1_u32 << 30).to_be_bytes();
+    let initial_window_size = [&[0, 4][..], &window].concat();
+    [
+        b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(),
+        raw_frame(SETTINGS, 0, 0, &initial_window_size),
+        raw_frame(SETTINGS, ACK, 0, &[]),
+        raw_frame(WINDOW_UPDATE, 0, 0, &window),
+    ]
+    .concat()
 }
 
 /// The status in an answer. All kinds of answers have it in the same field.
