@@ -17,6 +17,7 @@ use prost::Message;
 use skua_grpc::proto::{self, MessageType, SERVICE_NAME, telemetry_command};
 use skua_grpc::{ConnectionAddrs, Endpoint, EndpointOptions, GrpcRuntime, LocalBroker, Reply};
 use skua_protocol::Millis;
+use skua_protocol::quota::QuotaOwner;
 use skua_protocol::service::{BoxFuture, ServiceOutcome};
 use skua_protocol::sync::lock;
 
@@ -66,6 +67,7 @@ impl GrpcRuntime for Runtime {
 
     fn blocking(
         &self,
+        _: QuotaOwner,
         work: Box<dyn FnOnce() -> ServiceOutcome + Send>,
     ) -> BoxFuture<Option<ServiceOutcome>> {
         ready(Some(work()))
