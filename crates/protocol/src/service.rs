@@ -53,6 +53,10 @@ pub trait Peer: Send + Sync + 'static {
     fn call(&self, request: Command, timeout_ms: u64) -> BoxFuture<Result<Command, PeerError>>;
     /// Ends the connection. `Service::closed` is called afterwards.
     fn close(&self);
+    /// True if [`Service::closed`] may have been called already.
+    fn has_ended(&self) -> bool {
+        false
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -130,6 +134,7 @@ pub trait Service: Send + Sync + 'static {
     /// could wait until then. It must not block.
     fn round_ended(&self) {}
 
-    /// Called exactly once for each connection, after it has ended for any reason.
+    /// Called for each connection after it has ended for any reason. If requests of that connection still
+    /// run, it is called again after the last one, because they may have stored something for it.
     fn closed(&self, peer: ConnectionId, now: Millis);
 }

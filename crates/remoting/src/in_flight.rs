@@ -44,20 +44,29 @@ impl InFlightRequests {
         self.0.iter().flatten().any(InFlightRequest::outlives_connection)
     }
 
-    /// Lets these requests go on in a task, for example until a replica has forwarded them. `lease`
-    /// counts them until then.
-    pub(crate) fn detach(&mut self, lease: impl Send + 'static) {
-        let outliving =
-            self.0.take().into_iter().flatten().filter(InFlightRequest::outlives_connection);
-        let rests = FuturesUnordered::from_iter(outliving.map(async |request| {
+    /// Ends the requests that need no thread, also those that would outlive the connection.
+    pub(crate) fn keep_only_jobs(&mut self) {
+        self.0 =
+            Some(self.0.take().into_iter().flatten().filter(InFlightRequest::is_job).collect());
+    }
+
+    /// Lets the jobs and the requests that outlive the connection go on in a task, for example until a
+    /// replica has forwarded them. Calls `ended` after the last one.
+    pub(crate) fn detach(&mut self, ended: impl FnOnce() + Send + 'static) {
+        let requests = self.0.take().into_iter().flatten();
+        let lasting = requests.filter(|it| it.is_job() || it.outlives_connection());
+        let rests = FuturesUnordered::from_iter(lasting.map(async |request| {
+            let outlives = request.outlives_connection();
             // A job that asks for a second thread is rare, and it ends here.
-            if let ServiceOutcome::Later(rest) = request.await.outcome {
+            if let ServiceOutcome::Later(rest) = request.await.outcome
+                && outlives
+            {
                 rest.await;
             }
         }));
         tokio::spawn(async move {
-            let _lease = lease;
-            rests.count().await
+            rests.count().await;
+            ended();
         });
     }
 
@@ -206,6 +215,10 @@ pub(crate) struct FinishedRequest {
 }
 
 impl InFlightRequest {
+    fn is_job(&self) -> bool {
+        matches!(self.work, PendingResponse::Blocking(_))
+    }
+
     /// Clients often close their connection right after a one-way send or commit.
     fn outlives_connection(&self) -> bool {
         self.ticket.as_ref().is_some_and(|it| it.one_way && it.has_short_answer())

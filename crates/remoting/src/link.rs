@@ -382,6 +382,10 @@ impl Peer for ConnectionHandle {
         }
     }
 
+    fn has_ended(&self) -> bool {
+        self.ended().is_some()
+    }
+
     fn certified_user(&self) -> Option<&str> {
         self.certified_user.get().map(|user| &**user)
     }

@@ -1,6 +1,7 @@
 //! The reasons why a connection ends, and their log lines.
 
 use std::io;
+use std::sync::Arc;
 
 use skua_protocol::frame::FrameError;
 use skua_protocol::quota::QuotaOwner;
@@ -85,11 +86,19 @@ impl Connection {
             while let Some((ticket, job)) = self.blocking_waiting.pop_front() {
                 self.submit(ticket, job);
             }
-            self.under_way.detach(self.memory.share_lease(&self.registration));
         } else if has_work {
             let client = self.peer.remote_addr();
             skua_coverage::warn!(%client, "the waiting requests of a closed connection are dropped, because the pool for long requests is full");
             holders.iter().for_each(|holder| self.shared().blocking.cancel(self.peer.id(), holder));
+            self.under_way.keep_only_jobs();
+        }
+        if has_work {
+            let (service, id) = (Arc::clone(&self.shared().service), self.peer.id());
+            let lease = self.memory.share_lease(&self.registration);
+            self.under_way.detach(move || {
+                service.closed(id, crate::wall_clock());
+                drop(lease);
+            });
         }
         let metrics = self.metrics();
         let client = self.peer.remote_addr();

@@ -167,6 +167,21 @@ async fn a_long_poll_does_not_go_on_after_its_client_has_closed() {
 }
 
 #[tokio::test]
+async fn a_service_hears_of_a_closed_connection_after_its_last_request() {
+    for request in [raw(PARK_SEND, "").one_way(), raw(BLOCK, "")] {
+        let running = start(TransportLimits::default());
+        let ends = || running.service.closed.lock().expect("unpoisoned").len();
+        let mut closing = running.client().await;
+        closing.send(1, request).await;
+        until("the parked request", || running.service.parked() == 1).await;
+        drop(closing);
+        until("the end of the connection", || ends() == 1).await;
+        running.service.release(1);
+        until("the end of the request", || ends() == 2).await;
+    }
+}
+
+#[tokio::test]
 async fn pops_that_are_read_after_their_client_has_closed_are_refused() {
     let running =
         start(TransportLimits { requests_in_flight_max: 1, ..TransportLimits::default() });

@@ -66,8 +66,14 @@ impl AuthorizingService {
         // Name servers have no account. The signature to check is in the body.
         if request.code == RequestCode::Vouch as i32 {
             let (authorizer, peer) = (self.authorizer.clone(), peer.clone());
-            let answer = move || ServiceOutcome::Reply(vouch(&authorizer, &request, &*peer, now));
-            return ServiceOutcome::Blocking(Box::new(answer));
+            return ServiceOutcome::Blocking(Box::new(move || {
+                let answer = vouch(&authorizer, &request, &*peer, now);
+                // After a wait for its turn, this job runs in `answer_of`, unknown to the connection.
+                if peer.has_ended() {
+                    authorizer.trials.closed(peer.id());
+                }
+                ServiceOutcome::Reply(answer)
+            }));
         }
         match forwarded::demand(&request) {
             Some(demand) if !self.authorizer.meets(demand) => {
