@@ -194,6 +194,16 @@ pub enum AclTableError {
     Full { what: &'static str, limit: usize },
 }
 
+impl AclTableError {
+    /// Returns true if the sender lacks the right to the change.
+    pub fn is_forbidden(&self) -> bool {
+        matches!(
+            self,
+            Self::CreateSuper | Self::MakeSuper | Self::UpdateSuper | Self::SenderChanged
+        )
+    }
+}
+
 /// All users and their rules.
 #[derive(Clone, Default)]
 pub struct AclTable {
@@ -201,6 +211,8 @@ pub struct AclTable {
     pub version: i64,
     /// The first version above 0. A master that has lost its ACL table begins with another one.
     pub origin: i64,
+    /// The broker that has this table checks who changes it. Otherwise strangers may have made its users.
+    pub is_protected: bool,
     users: RedBlackTreeMapSync<String, User>,
     /// The number of super users among them.
     super_users: usize,

@@ -54,6 +54,13 @@ pub enum UsersError {
     CertifiedAdministrator(String),
     #[error("innerClientAuthenticationCredentials: {0}")]
     InnerCredentials(#[from] CredentialsError),
+    #[error(
+        "config/{USERS_FILE} has users from the time without access control, when everybody could create \
+         or change them. With accessControlReportOnly=true, a super user among them could take the \
+         cluster over. Remove that file, and create the users again \
+         later. If access control has always been on, start once without accessControlReportOnly"
+    )]
+    Unprotected,
 }
 
 /// Why a change was refused.
@@ -109,18 +116,38 @@ impl UserTable {
         config: &AuthConfig,
         cipher: cipher::UserCipher,
     ) -> Result<Self, UsersError> {
-        let acl_table = file.load(AclTable::from_json)?.unwrap_or_default();
+        let mut acl_table = file.load(AclTable::from_json)?.unwrap_or_default();
+        let was_protected =
+            std::mem::replace(&mut acl_table.is_protected, config.authentication_enabled);
+        let mut configured = configured_users(config)?;
+        configured.is_protected = acl_table.is_protected;
+        let becomes_protected = acl_table.is_protected && !was_protected && acl_table.count() > 0;
+        let is_configured = |user: &User| {
+            let [stored, own] =
+                [&acl_table, &configured].map(|it| Some(it.only(&user.name)?.to_json()));
+            stored == own
+        };
+        if becomes_protected
+            && config.access_control_report_only
+            && !acl_table.users(None).all(is_configured)
+        {
+            return Err(UsersError::Unprotected);
+        }
         let users = Self {
             changing: Mutex::new(json_len(&acl_table)),
             acl_table: Arc::new(ArcSwap::from_pointee(acl_table)),
             file,
-            configured: configured_users(config)?,
+            configured,
             brokers: inner_credentials(config)?.map(|it| it.access_key().to_owned()),
             logged: Mutex::default(),
             migrated: Mutex::default(),
             registered_version: AtomicI64::new(0),
         };
         lock(&users.logged).cipher = cipher;
+        if becomes_protected {
+            // The next export writes the mark, so a full disk does not stop the start.
+            users.file.note_change();
+        }
         warn_of_passwords(&users.acl_table.load(), &users.configured);
         Ok(users)
     }
@@ -453,6 +480,28 @@ mod tests {
             ..with_first(r#"{"username":"admin","password":"stolen"}"#)
         };
         assert!(matches!(configured_users(&config), Err(UsersError::CertifiedAdministrator(_))));
+    }
+
+    #[test]
+    fn users_from_the_time_without_access_control_get_no_rights_during_the_reports() {
+        let config = |authentication_enabled, access_control_report_only| AuthConfig {
+            authentication_enabled,
+            access_control_report_only,
+            ..with_first(r#"{"username":"admin","password":"one"}"#)
+        };
+        let files = memory_files();
+        let add = |it: &AclTable| Ok(it.clone().with_user(User::new("eve", "x", UserType::Super)));
+        open(&files, &config(false, false)).expect("right").change(add).expect("memory");
+        assert!(matches!(open(&files, &config(true, true)), Err(UsersError::Unprotected)));
+        open(&files, &config(true, false)).expect("as in RocketMQ").export().expect("memory");
+        assert!(open(&files, &config(true, true)).is_ok());
+
+        let files = memory_files();
+        open(&files, &config(false, false)).expect("right");
+        let users =
+            open(&files, &config(true, true)).expect("only the configuration has made users");
+        users.change(add).expect("memory");
+        assert!(open(&files, &config(true, true)).is_ok());
     }
 
     #[test]

@@ -11,6 +11,8 @@ use super::{AclTable, User, UserStatus, UserType, acl_info, policies, subject_na
 struct StoredAclTable {
     version: i64,
     origin: i64,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    protected: bool,
     users: Vec<UserInfo>,
     acls: Vec<AclInfo>,
 }
@@ -20,6 +22,7 @@ impl AclTable {
         json::to_vec(&StoredAclTable {
             version: self.version,
             origin: self.origin,
+            protected: self.is_protected,
             users: self.users.values().map(User::info_with_password).collect(),
             acls: self.policies.iter().map(|(name, policies)| acl_info(name, policies)).collect(),
         })
@@ -37,8 +40,8 @@ impl AclTable {
     /// allow or deny access against the administrator's intention.
     pub fn from_json(content: &[u8]) -> Result<Self, JsonError> {
         let stored: StoredAclTable = json::from_trusted(content)?;
-        let mut acl_table =
-            Self { version: stored.version, origin: stored.origin, ..Self::default() };
+        let StoredAclTable { version, origin, protected: is_protected, .. } = stored;
+        let mut acl_table = Self { version, origin, is_protected, ..Self::default() };
         let broken =
             |what: String| JsonError::from(<serde_json::Error as serde::de::Error>::custom(what));
         for info in &stored.users {

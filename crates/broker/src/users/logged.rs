@@ -140,8 +140,9 @@ impl UserTable {
             skua_coverage::error!("{}", UserChangeError::OtherKey);
             return false;
         }
-        let has_new_keys =
-            !state.unreadable.is_empty() || state.logged_keys.values().any(|it| *it != keys);
+        let has_new_keys = !state.unreadable.is_empty()
+            || state.logged_keys.values().any(|it| *it != keys)
+            || keys.iter().any(|key| state.cipher.differs(*key, &state.newest));
         let unread = std::mem::take(&mut state.unreadable).into_keys();
         for name in std::mem::take(&mut state.configured).into_iter().chain(unread) {
             state.journal.note(&name);

@@ -76,6 +76,17 @@ fn another_key_with_the_same_number_is_not_reported_as_working() {
 }
 
 #[test]
+fn a_key_that_is_replaced_under_its_number_encrypts_all_users_again() {
+    let (master, ann) = (broker("clusterKeyFile=1"), "ann");
+    assert_eq!(create(&master, ann), 0);
+    let other = skua_acl::ClusterKeys::parse(&format!("1 {:A<43}=\n", 3)).expect("valid");
+    let mut slave = broker("clusterKeyFile=1\nbrokerRole=SLAVE\nbrokerId=1");
+    [&master, &slave].iter().for_each(|it| it.broker.set_cluster_keys(&other));
+    assert_eq!(follow(&mut slave, &master), UsersInLog::ByKeys(vec![1]));
+    assert!(has(&slave, ann));
+}
+
+#[test]
 fn a_leader_with_another_key_replaces_no_users_that_it_has_never_had() {
     for is_imported in [true, false] {
         let master = broker("clusterKeyFile=1");
