@@ -155,6 +155,16 @@ impl PendingDeletions {
         Some(FailedDeletions { count: 1 + names.count(), error, first })
     }
 
+    /// The topics and groups whose deletion has failed.
+    pub(crate) fn failed_names(&self) -> Vec<String> {
+        let all = lock(&self.all);
+        all.values()
+            .filter(|it| it.failure.is_some())
+            .flat_map(|it| it.deletion.names())
+            .cloned()
+            .collect()
+    }
+
     /// Refuses a topic or lite queue that is being deleted.
     pub(crate) fn check_topic_stays(&self, topic: &str) -> Result<(), RequestError> {
         let goes = self.any(|it| it.topics.contains(topic) || it.expired.contains_key(topic));
@@ -492,6 +502,11 @@ impl ResourceDeleter<'_> {
             }
             self.counters.forget_group(group);
             self.expired_unread.forget_group(group);
+        }
+        // Java keeps all modes. So a topic or a group that is created again must still find its own.
+        let MetadataTables { topics, groups, modes, .. } = self.tables;
+        if !deletion.topics.is_empty() || !deletion.groups.is_empty() {
+            modes.remove(|topic, group| !topics.contains(topic) && !groups.contains(group));
         }
         self.scheduler.wake_to_save_offsets(now);
         Ok(())

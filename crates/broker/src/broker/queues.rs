@@ -50,9 +50,9 @@ impl TopicQueues<'_> {
         (is_configured || self.store.may_have_queue(topic, id)).then_some(id)
     }
 
-    /// The queue if a group may have an offset in it. It may be an empty one that the topic no longer has.
-    pub(crate) fn for_commit(&self, topic: &str, queue: i32) -> Option<QueueId> {
-        self.checked_id(topic, queue).map(|(id, _)| id)
+    /// Whether the topic may have had this queue earlier. It may be an empty one.
+    pub(crate) fn is_in_range(&self, topic: &str, queue: i32) -> bool {
+        self.checked_id(topic, queue).is_some()
     }
 
     /// Checks the range of a queue id. Also returns whether the topic has this queue now.

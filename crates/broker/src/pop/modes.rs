@@ -48,6 +48,25 @@ impl RequestModeTable {
         Ok(())
     }
 
+    /// Removes the modes for whose topic and group `is_gone` returns true.
+    pub(crate) fn remove(&self, is_gone: impl Fn(&str, &str) -> bool) {
+        let mut has_changed = false;
+        lock(&self.modes).message_request_mode_map.retain(|topic, groups| {
+            groups.retain(|group, _| {
+                let is_gone = is_gone(topic, group);
+                if is_gone {
+                    lock(&self.journal).note(&name(topic, group));
+                }
+                has_changed |= is_gone;
+                !is_gone
+            });
+            !groups.is_empty()
+        });
+        if has_changed {
+            self.file.note_change();
+        }
+    }
+
     /// Makes this table equal to the master's.
     pub(crate) fn copy_from_master(&self, modes: MessageRequestModes) {
         {
@@ -117,9 +136,17 @@ impl ReplicatedTable for RequestModeTable {
             if logged.is_whole {
                 modes.clear();
             }
-            for mode in logged.entries.into_values().flatten() {
-                let groups = modes.entry(mode.topic.clone()).or_default();
-                groups.insert(mode.consumer_group.clone(), mode);
+            for (name, mode) in logged.entries {
+                if let Some(mode) = mode {
+                    let groups = modes.entry(mode.topic.clone()).or_default();
+                    groups.insert(mode.consumer_group.clone(), mode);
+                } else if let Ok([topic, group]) = serde_json::from_str::<[String; 2]>(&name)
+                    && let Some(groups) = modes.get_mut(&topic)
+                    && groups.remove(&group).is_some()
+                    && groups.is_empty()
+                {
+                    modes.remove(&topic);
+                }
             }
         }
         self.file.note_change();

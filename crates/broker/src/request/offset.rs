@@ -76,7 +76,12 @@ fn commit(
     if !broker.tables.topics.contains(&topic) {
         return Err(RequestError::NoTopicToCommit(topic.to_string()));
     }
-    let Some(queue) = broker.queues().for_commit(&topic, queue_id) else {
+    let Some(queue) = broker.queues().find(&topic, queue_id) else {
+        // A consumer commits for an empty queue that its topic has just lost. A stored offset would make
+        // each statistic load that queue, and no limit would count it.
+        if commit_offset <= 0 && broker.queues().is_in_range(&topic, queue_id) {
+            return Ok(reply(Ok(Command::success())));
+        }
         return Err(RequestError::CommitQueue { queue: queue_id, topic: topic.to_string() });
     };
     let key = GroupQueue { topic: &*topic, group: &*consumer_group, queue };
@@ -190,7 +195,7 @@ pub(crate) fn reset(call: &RequestContext<'_>, request: Command) -> HandlerResul
         ));
     }
     if let Some(queue @ 0..) = header.queue_id
-        && broker.queues().for_commit(topic, queue).is_none()
+        && broker.queues().find(topic, queue).is_none()
     {
         return Err(RequestError::CommitQueue { queue, topic: topic.to_owned() });
     }

@@ -430,6 +430,7 @@ fn a_start_loads_no_queue_and_still_corrects_the_offset_of_a_lost_queue() {
     };
     let start = |size| {
         let mut it = ScaleFixture::of(size, &[send, commit]);
+        it.test.create_topic(TopicConfig::new("T0", 2, 6));
         it.ask(
             0,
             Code::UpdateConsumerOffset,

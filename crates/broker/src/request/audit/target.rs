@@ -40,6 +40,7 @@ pub(crate) enum AuditTargetKind {
     Rules,
     Configuration,
     ColdData,
+    FailedDeletions,
     /// The store's files, with the action's name.
     Files(&'static str),
     /// The broker's role, with the action's name.
@@ -63,6 +64,7 @@ pub(crate) enum AuditTarget {
     Rules(String),
     Configuration,
     ColdData,
+    FailedDeletions,
     /// Work on the store's files, with the action's name.
     Files(&'static str),
 }
@@ -121,6 +123,7 @@ impl AuditTargetKind {
             }
             Self::Configuration => vec![AuditTarget::Configuration],
             Self::ColdData => vec![AuditTarget::ColdData],
+            Self::FailedDeletions => vec![AuditTarget::FailedDeletions],
             Self::Files(action) => vec![AuditTarget::Files(action)],
             Self::Role(_) | Self::Members => Vec::new(),
         };
@@ -209,6 +212,11 @@ impl AuditTarget {
                 values.extend(settings.changes().map(|(key, value)| (key.into(), value.into())));
             }
             Self::ColdData => add(&mut values, "", lock(&broker.cold_data).configured()),
+            Self::FailedDeletions => {
+                values.extend(
+                    broker.deletions.failed_names().into_iter().map(|it| (it, "failed".into())),
+                );
+            }
             Self::Files(_) => {}
         }
         values
@@ -247,6 +255,7 @@ impl AuditTarget {
             }
             Self::Configuration => ("change configuration".into(), broker.identity.name.clone()),
             Self::ColdData => ("change cold data limits".into(), broker.identity.name.clone()),
+            Self::FailedDeletions => ("drop failed deletions".into(), broker.identity.name.clone()),
             Self::Files(action) => ((*action).into(), broker.identity.name.clone()),
         }
     }

@@ -69,6 +69,13 @@ fn a_queue_that_cannot_exist_gets_no_offset() {
         };
         test.request(&header).code
     };
-    assert_eq!(reset(99), ResponseCode::Success as i32, "like Java");
-    assert_eq!(reset(i32::MAX), ResponseCode::InvalidParameter as i32);
+    assert_eq!([99, i32::MAX].map(reset), [ResponseCode::InvalidParameter as i32; 2]);
+    let commit = |commit_offset| {
+        let (consumer_group, topic) = ("from".into(), "T".into());
+        test.request(&UpdateConsumerOffset { consumer_group, topic, queue_id: 900, commit_offset })
+    };
+    assert_eq!(commit(0).code, ResponseCode::Success as i32);
+    assert_eq!(commit(1).code, ResponseCode::InvalidParameter as i32);
+    let key = GroupQueue { topic: "T", group: "from", queue: 900 };
+    assert_eq!(test.broker.tables.offsets.committed(key), None);
 }

@@ -320,3 +320,25 @@ fn a_user_is_not_deleted_while_each_start_would_copy_it_from_the_old_lists() {
     let answer = ask(&test, &peer(1, "admin"), Command::request(&delete));
     assert!(answer.remark.is_some_and(|it| it.contains("migrateAuthFromV1Enabled")));
 }
+
+#[test]
+fn a_request_mode_ends_with_its_topic_and_its_group() {
+    use skua_protocol::request::{DeleteSubscriptionGroup, DeleteTopicInBroker};
+
+    let (master, mut slave) = (TestBroker::new(), TestBroker::with("brokerRole=SLAVE\nbrokerId=1"));
+    master.send("T", 0, "", "x");
+    let mode = json!({"topic": "T", "consumerGroup": "G", "mode": "POP"});
+    let (topic, group_name) = ("T".into(), "G".into());
+    for (request, is_kept) in [
+        (with_body(RequestCode::SetMessageRequestMode, &mode), true),
+        (Command::request(&DeleteTopicInBroker { topic }), true),
+        (Command::request(&DeleteSubscriptionGroup { group_name, ..<_>::default() }), false),
+    ] {
+        assert_eq!(master.call(request).code, 0);
+        master.settle_tables();
+        slave.copy_log(&master);
+        slave.run_after(LINGER_MS);
+        let modes = [&master, &slave].map(|it| it.broker.tables.modes.get("T", "G").is_some());
+        assert_eq!(modes, [is_kept; 2]);
+    }
+}
