@@ -1,12 +1,13 @@
 //! Counts the refusals of access control, and collects them for the audit log.
 
 use std::collections::{HashMap, HashSet};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
 use skua_protocol::body::AuditEntry;
 use skua_protocol::quota::QuotaOwner;
+use skua_protocol::refusals::ConnectionFault;
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, names};
 
@@ -95,6 +96,16 @@ impl DenialCounts {
             new,
             old: <_>::default(),
         });
+    }
+
+    /// Notes a refused connection for the audit log, if its peer has failed to prove itself. `code` and
+    /// `why` are those of its [`RefusedRequest`](skua_protocol::refusals::RefusedRequest).
+    pub fn audit_connection(&self, from: Option<IpAddr>, code: &str, why: &str, now: Millis) {
+        let is_unproved =
+            [ConnectionFault::Tls, ConnectionFault::Account].iter().any(|it| it.name() == code);
+        if let Some(from) = from.filter(|_| is_unproved) {
+            self.audit((from, 0).into(), None, "connection", why, now);
+        }
     }
 
     /// Whether [`take_audited`](Self::take_audited) would return an entry of a new refusal.

@@ -59,6 +59,7 @@ use crate::limits::RateLimits;
 use crate::lite::LiteTopicState;
 use crate::outage::OutageState;
 use crate::pop::PopState;
+use crate::proxy_reports::ProxyReports;
 use crate::registration::RegisterBodyCache;
 use crate::replica_deletions::ReplicaReads;
 use crate::replica_set::ReplicaSetOptions;
@@ -109,6 +110,7 @@ pub struct Broker {
     pub(crate) consumers: ConsumerRegistry,
     pub(crate) stuck_queues: stuck::StuckQueues,
     pub(crate) refusals: RefusalLog,
+    pub(crate) proxy_reports: ProxyReports,
     pub(crate) held_report: NextHeldReport,
     pub(crate) pulled_subscriptions: PulledSubscriptions,
     pub(crate) producers: ProducerRegistry,
@@ -263,6 +265,7 @@ impl Broker {
             consumers: ConsumerRegistry::new(expire_after_ms, budget),
             stuck_queues: stuck::StuckQueues::default(),
             refusals: RefusalLog::default(),
+            proxy_reports: ProxyReports::default(),
             held_report: NextHeldReport::default(),
             pulled_subscriptions: PulledSubscriptions::new(budget),
             producers: ProducerRegistry::new(expire_after_ms, budget),

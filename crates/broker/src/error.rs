@@ -8,7 +8,7 @@ pub(crate) mod code;
 use std::io;
 use std::net::SocketAddr;
 
-use skua_acl::{AclTableError, AuthError};
+use skua_acl::AclTableError;
 use skua_config::ConfigError;
 use skua_protocol::header::DecodeFieldsError;
 use skua_protocol::json::JsonError;
@@ -60,9 +60,8 @@ pub(crate) enum RequestError {
     Json(#[from] JsonError),
     #[error("{}", skua_protocol::request_code::ServerKind::Broker.refusal_of(*.0))]
     NotSupported(i32),
-    /// The sender has no right to the topic of a record that the broker found by offset or id.
     #[error(transparent)]
-    Denied(AuthError),
+    Denied(crate::broker::denied::Denial),
     #[error(transparent)]
     Settings(#[from] SettingsError),
     #[error("missing `{0}` in the body")]

@@ -38,6 +38,7 @@ mod long_poll;
 mod master_client;
 mod outage;
 mod pop;
+mod proxy_reports;
 mod queue_locks;
 mod registration;
 mod replica_deletions;

@@ -213,6 +213,7 @@ impl BrokerNode {
             salt: runtime.now().0 as u32,
         };
         let broker = Broker::new(options, runtime.now())?;
+        auth.record_refusals_in(broker.clone().refusal_recorder());
         if plan.first_step == FirstStep::FoundGroup && !broker.has_tables_from_log() {
             // The other members copy only the log, and each of them may be the first leader.
             control.open_appends();

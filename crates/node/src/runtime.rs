@@ -242,7 +242,7 @@ impl Runtime {
     }
 
     /// The monotonic clock, for the state machines of other crates.
-    pub(crate) fn monotonic(&self) -> Millis {
+    pub fn monotonic(&self) -> Millis {
         Millis(self.instant().0.as_millis() as i64)
     }
 

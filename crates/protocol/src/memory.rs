@@ -211,6 +211,11 @@ impl MemoryBudget {
         self.part(4 * KIB, 16 * KIB, 1 << 30)
     }
 
+    /// The reports that a broker keeps for proxies. One needs at most about 600 KiB.
+    pub fn proxy_reports(self) -> usize {
+        self.part(64, 2 * MIB, 16 * MIB)
+    }
+
     /// The brokers and topics that a name server keeps.
     pub fn routes(self) -> usize {
         self.part(4, 8 * MIB, 1 << 38)

@@ -114,9 +114,23 @@ pub struct RefusedRequest<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConnectionFault {
     Tls,
+    /// The peer of a port between servers has not shown the brokers' account.
+    Account,
     WrongPort,
     BadFrame,
     Limit,
+}
+
+impl ConnectionFault {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Tls => "TLS_FAILED",
+            Self::Account => "NO_ACCOUNT",
+            Self::WrongPort => "WRONG_PORT",
+            Self::BadFrame => "BAD_FRAME",
+            Self::Limit => "CONNECTION_LIMIT",
+        }
+    }
 }
 
 /// Passes the refusals of a port to the [`RefusalLog`] of its server. The default drops them.
@@ -147,14 +161,8 @@ impl fmt::Debug for RefusalRecorder {
 
 impl<'a> RefusedRequest<'a> {
     pub fn connection(client: IpAddr, fault: ConnectionFault, remark: &'a str) -> Self {
-        let code = match fault {
-            ConnectionFault::Tls => "TLS_FAILED",
-            ConnectionFault::WrongPort => "WRONG_PORT",
-            ConnectionFault::BadFrame => "BAD_FRAME",
-            ConnectionFault::Limit => "CONNECTION_LIMIT",
-        };
         let (operation, client) = (ClientOperation::Connect, Some(client.to_canonical()));
-        Self { operation, client, code, remark, ..Self::default() }
+        Self { operation, client, code: fault.name(), remark, ..Self::default() }
     }
 
     pub fn registration(broker: IpAddr, answer: &'a Command) -> Self {

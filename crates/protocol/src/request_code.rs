@@ -633,6 +633,8 @@ requests! {
     GetAccessReport = 770048, "SKUA_GET_ACCESS_REPORT", Broker, Reads, Users(&[Get]);
     /// Skua only: the errors in a broker's own log in the last hour.
     GetLoggedErrors = 770049, "SKUA_GET_LOGGED_ERRORS", Broker, Reads, Cluster(&[Get]);
+    /// Skua only: a proxy tells a broker its refusals and the state of its TLS, for the tools.
+    ReportProxy(ProxyReport) = 770050, "SKUA_REPORT_PROXY", Broker, Changes, Cluster(&[Update]), FromBrokers;
 }
 
 impl RequestCode {

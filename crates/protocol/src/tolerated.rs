@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use serde::{Deserialize, Serialize};
 
 use crate::Millis;
+use crate::body::ProxyAccess;
 use crate::sync::lock;
 
 /// Each address has its own share, so that one client cannot hide the others.
@@ -28,7 +29,7 @@ pub enum Tolerance {
     PlainText,
     /// A connection without a certificate to a server that checks certificates.
     NoCertificate,
-    /// A client's certificate while several authorities are trusted. The detail names its authority.
+    /// The certificate of a client or of a called server, while several authorities are trusted. The detail names its authority.
     Authority,
     /// Access control only reports. The detail is its refusal.
     #[default]
@@ -57,7 +58,7 @@ pub struct ToleratedUse {
 #[serde(rename_all = "camelCase", default)]
 pub struct AccessReport {
     /// `off`, `reports` or `on`. A name server says `learned` if it has no account in its file, and
-    /// believes the first broker that has shown one.
+    /// believes the first broker that has shown one. A proxy says `as brokers` if it demands no checks.
     pub access_control: String,
     /// The authority of the server's own certificate.
     pub authority: Option<String>,
@@ -65,6 +66,9 @@ pub struct AccessReport {
     pub cluster_keys: Vec<u32>,
     /// The uses that were left out since the start, because the table was full.
     pub left_out: u64,
+    /// The proxies that report to this broker.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub proxies: Vec<ProxyAccess>,
     /// The users that have two passwords.
     pub secondary_passwords: Vec<String>,
     /// The value of `tls.server.mode`.
@@ -74,6 +78,15 @@ pub struct AccessReport {
     /// See [`USERS_VERSION_FIELD`](crate::request::USERS_VERSION_FIELD).
     pub users_version: i64,
     pub uses: Vec<ToleratedUse>,
+}
+
+impl AccessReport {
+    /// Keeps only the facts that a proxy has.
+    #[must_use]
+    pub fn of_proxy(self) -> Self {
+        let Self { access_control, authority, left_out, tls, uses, .. } = self;
+        Self { access_control, authority, left_out, tls, uses, ..Self::default() }
+    }
 }
 
 /// How the users are protected in the log.

@@ -23,6 +23,7 @@ use skua_protocol::body::{PERM_READ, PERM_WRITE, RouteData, TopicConfig};
 use skua_protocol::header::ExtFields;
 use skua_protocol::names::AUTO_CREATE_TOPIC;
 use skua_protocol::quota::{FairQuota, QuotaOwner, QuotaPermit};
+use skua_protocol::refusals::{LASTING_MS, Refusal, RefusalLog, RefusedRequest};
 use skua_protocol::service::{BoxFuture, ConnectionId, Peer, Service, ServiceOutcome};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
@@ -85,6 +86,7 @@ struct ClusterState {
     to_brokers: RpcOptions,
     /// The broker whose turn it is to store a message.
     turn: AtomicUsize,
+    refusals: RefusalLog,
 }
 
 impl ClusterBackend {
@@ -122,6 +124,7 @@ impl ClusterBackend {
             hook,
             to_brokers,
             turn: AtomicUsize::new(0),
+            refusals: RefusalLog::default(),
         }))
     }
 
@@ -131,6 +134,15 @@ impl ClusterBackend {
 
     pub(crate) fn directory(&self) -> &BrokerDirectory {
         &self.0.directory
+    }
+
+    /// For the proxy's own requests.
+    pub(crate) fn own_client(&self) -> &RpcClient {
+        &self.0.own
+    }
+
+    pub(crate) fn recent_refusals(&self) -> Vec<Refusal> {
+        self.0.refusals.recent(LASTING_MS, self.runtime().monotonic())
     }
 
     /// Keeps the list of brokers up to date, and tells why there is none.
@@ -479,6 +491,10 @@ impl BrokerBackend for ClusterBackend {
 
     fn is_silent(&self, broker: &str) -> bool {
         self.0.directory.is_silent(broker)
+    }
+
+    fn record_refusal(&self, request: RefusedRequest<'_>) {
+        self.0.refusals.record(request, self.runtime().monotonic());
     }
 
     fn closed(&self, peer: ConnectionId, _: Millis) {

@@ -17,6 +17,7 @@ mod options;
 mod port;
 mod proxy;
 mod remote_auth;
+mod report;
 mod runtime;
 #[cfg(test)]
 mod tests;

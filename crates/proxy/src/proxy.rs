@@ -4,19 +4,21 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use skua_acl::Credentials;
-use skua_config::Settings;
+use skua_config::{AuthChecks, Settings};
 use skua_grpc::{Endpoint, GrpcAuthorizer};
 use skua_node::runtime::Task;
 use skua_node::{NameServers, Runtime};
+use skua_protocol::body::ProxyReport;
 use skua_protocol::pushes::PushBudget;
+use skua_protocol::tolerated::AccessReport;
 use skua_remoting::{BindOptions, Listener};
 
 use crate::auth_requirement::AuthRequirement;
 use crate::cluster::ClusterBackend;
-use crate::options;
 use crate::port::{GrpcServer, Transport};
 use crate::remote_auth::RemoteAuthorizer;
 use crate::runtime::EndpointRuntime;
+use crate::{options, report};
 
 /// A running proxy without its port. It ends when it is dropped.
 pub struct ProxyNode {
@@ -60,6 +62,7 @@ impl ProxyNode {
 pub struct Proxy {
     node: ProxyNode,
     port: GrpcServer,
+    _reporting: Task,
 }
 
 impl Proxy {
@@ -81,7 +84,15 @@ impl Proxy {
             idle_ms_max,
         )
         .await?;
-        Ok(Self { node, port })
+        let mode = if settings.checks() == AuthChecks::None { "as brokers" } else { "on" };
+        let own = ProxyReport {
+            access: AccessReport { access_control: mode.to_owned(), ..AccessReport::default() },
+            name: config.proxy_name.clone(),
+            port: port.addr().port(),
+            refusals: Vec::new(),
+        };
+        let reporting = report::run(node.cluster.clone(), own);
+        Ok(Self { _reporting: node.cluster.runtime().spawn(reporting), node, port })
     }
 
     pub fn port(&self) -> &GrpcServer {

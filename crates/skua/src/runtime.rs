@@ -42,7 +42,7 @@ pub(crate) fn of_server(tls: &TlsContext, config_file: Option<PathBuf>) -> Runti
     let (peer_tls, server_tls) = (tls.replication.clone(), Some(tls.server.clone()));
     new(
         TcpNetwork { calls: tls.signed_calls(), peer_tls, server_tls },
-        LinuxSystem { config_file, tls: Some(tls.server.clone()) },
+        LinuxSystem { config_file, tls: Some(tls.clone()) },
     )
 }
 
@@ -275,7 +275,7 @@ impl RpcTransport for RemotingTransport {
 struct LinuxSystem {
     config_file: Option<PathBuf>,
     /// `None` in a tool.
-    tls: Option<Arc<ServerTls>>,
+    tls: Option<TlsContext>,
 }
 
 impl OperatingSystem for LinuxSystem {
@@ -327,7 +327,7 @@ impl OperatingSystem for LinuxSystem {
     }
 
     fn certificate_end(&self) -> Option<Millis> {
-        self.tls.as_ref()?.certificate_end()
+        self.tls.as_ref()?.server.certificate_end()
     }
 
     fn local_text(&self, at: Millis) -> String {

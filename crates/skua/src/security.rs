@@ -11,6 +11,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 use skua_acl::{ClusterKeys, Credentials};
 use skua_config::{Properties, ServerRole, Settings, TlsConfig};
 use skua_node::PeerAuth;
+use skua_protocol::tolerated::AccessReport;
 use skua_remoting::tls::{
     ClientAuth, ClientTls, ClientTlsOptions, KeyFiles, ServerTls, ServerTlsOptions, TlsError,
     TlsMode,
@@ -46,12 +47,23 @@ pub(crate) fn read_cluster_keys(path: &str) -> anyhow::Result<ClusterKeys> {
 /// the context, in `SKUA_ACCESS_KEY` and `SKUA_SECRET_KEY`, or in RocketMQ's `conf/tools.yml` under
 /// `ROCKETMQ_HOME`.
 pub(crate) fn tool_options() -> anyhow::Result<ClientOptions> {
-    let wanted = TlsSettings::of(None)?;
-    let tls = match context::active().and_then(|(_, context)| context.tls()) {
-        Some(options) => Some(ClientTls::new(options).context("cannot use the context's TLS")?),
-        None => wanted.client(wanted.config.enable)?,
-    };
+    let tls = tool_tls()?;
     Ok(ClientOptions { hook: signing(tool_credentials()?), tls, ..ClientOptions::default() })
+}
+
+/// The TLS of the context, or else that of `tls.properties` and `JAVA_OPT`.
+pub(crate) fn tool_tls() -> anyhow::Result<Option<Arc<ClientTls>>> {
+    let wanted = TlsSettings::of(None)?;
+    if let Some(options) = context::active().and_then(|(_, context)| context.tls()) {
+        return Ok(Some(ClientTls::new(options).context("cannot use the context's TLS")?));
+    }
+    ensure!(
+        wanted.is_set("tls.enable") || !wanted.config.client_auth_server,
+        "{} would have no effect, because this tool would call in plain text: set tls.enable=true, \
+         or tls.enable=false if you want this",
+        wanted.named("tls.client.authServer")
+    );
+    wanted.client(wanted.config.enable)
 }
 
 /// The TLS of one role, for calls from others and to others, and its account among brokers.
@@ -105,6 +117,12 @@ impl TlsContext {
             limits_silence: true,
             ..ClientOptions::default()
         }
+    }
+
+    /// Adds the state of TLS, and the peers that the next step of a change would refuse.
+    pub(crate) fn add_to(&self, report: &mut AccessReport) {
+        self.server.add_to(report);
+        self.client.as_ref().or(self.replication.as_ref()).inspect(|tls| tls.add_to(report));
     }
 
     /// Reads renewed certificates until the process ends.

@@ -222,12 +222,12 @@ impl Cluster {
         assert!(refusal.contains(reason), "{refusal}");
     }
 
-    /// Waits until the reports of all name servers and brokers are as wanted.
+    /// Waits until the reports of all name servers, brokers and proxies are as wanted.
     fn wait_report(&self, what: &str, is_wanted: impl Fn(&[Value]) -> bool) {
         wait_until(what, LIMIT, || {
             let text = self.try_run("security --within 1s --json", "").ok()?;
             let reports: Vec<Value> = serde_json::from_str(&text).ok()?;
-            (reports.len() == 5 && is_wanted(&reports)).then_some(())
+            (reports.len() == 7 && is_wanted(&reports)).then_some(())
         });
     }
 
@@ -243,7 +243,7 @@ impl Cluster {
         let has = |it: &Value| {
             it["clusterKeys"] == json!(numbers) && it["usersInLog"]["byKeys"] == json!(numbers)
         };
-        self.wait_report("the keys", |reports| reports[2..].iter().all(has));
+        self.wait_report("the keys", |reports| reports[2..5].iter().all(has));
     }
 }
 

@@ -34,10 +34,12 @@ pub(super) async fn run(tool: &CliContext, args: &AuditLogArgs) -> Result<(), Ad
         found.into_iter().flatten().rev().map(move |change| (&broker.broker_name, change))
     });
     let mut all: Vec<_> = client::all(asked).await.into_iter().flatten().collect();
-    for addr in tool.cluster.name_servers()? {
+    let controllers = tool.controllers_of(&brokers).await;
+    let name_servers = tool.cluster.name_servers()?.iter().map(|at| ("name server", at));
+    for (kind, addr) in name_servers.chain(controllers.iter().map(|at| ("controller", at))) {
         let found = match changes::entries(&tool.cluster, addr, count, args.refused).await {
             Err(failure) if failure.is_denied() => {
-                eprintln!("Only a super user can read the audit log of the name server {addr}.");
+                eprintln!("Only a super user can read the audit log of the {kind} {addr}.");
                 continue;
             }
             found => tool.or_gap(found).flatten(),

@@ -90,6 +90,16 @@ impl CliContext {
         }
     }
 
+    /// The addresses of the controllers that these brokers name. A broker that does not answer names none.
+    pub(crate) async fn controllers_of(&self, brokers: &[BrokerData]) -> BTreeSet<String> {
+        let named = brokers.iter().flat_map(|of| of.broker_addrs.values()).map(async |addr| {
+            let mut config = self.cluster.broker_config(addr).await.ok()?;
+            config.remove("enableControllerMode").filter(|it| it == "true")?;
+            Some(client::split_addresses(&config.remove("controllerAddr")?))
+        });
+        client::all(named).await.into_iter().flatten().flatten().collect()
+    }
+
     /// The brokers of the named cluster, or of the only one. There is at least one.
     pub(crate) async fn brokers_of(
         &self,

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use skua_cluster::failure::AdminError;
 use skua_cluster::table::{joined, one_line, span, table};
 use skua_cluster::{access, client};
+use skua_protocol::body::ProxyAccess;
 use skua_protocol::tolerated::{AccessReport, Tolerance, ToleratedUse, UsersInLog};
 
 use super::{CliContext, duration};
@@ -48,16 +49,34 @@ pub(super) async fn run(tool: &CliContext, args: &SecurityArgs) -> Result<(), Ad
     }
     let members =
         brokers.iter().flat_map(|of| of.broker_addrs.values().map(|at| (&*of.broker_name, at)));
-    let servers = tool.cluster.name_servers()?.iter().map(|at| ("name server", at)).chain(members);
+    let controllers = tool.controllers_of(&brokers).await;
+    let name_servers = tool.cluster.name_servers()?.iter().map(|at| ("name server", at));
+    let servers =
+        name_servers.chain(controllers.iter().map(|at| ("controller", at))).chain(members);
     let asked = servers.map(async |(name, addr)| {
-        let mut report = tool.or_gap(access::report(&tool.cluster, addr).await)?;
-        report
-            .uses
-            .retain(|it| it.connections > 0 || it.last_millis as u128 <= args.within.as_millis());
-        report.uses.sort_by(|a, b| (a.kind, &a.user, &a.client).cmp(&(b.kind, &b.user, &b.client)));
-        Some((name, addr, report))
+        let report = access::report(&tool.cluster, addr).await.map_err(|failure| {
+            if !(failure.is_denied() && controllers.contains(addr)) {
+                return failure;
+            }
+            AdminError::other(format!(
+                "the controller {addr} answers only the administrator in its initAuthenticationUser"
+            ))
+        });
+        Some((name.to_owned(), addr.clone(), tool.or_gap(report)?))
     });
-    let all = Vec::from_iter(client::all(asked).await.into_iter().flatten());
+    let mut all = Vec::from_iter(client::all(asked).await.into_iter().flatten());
+    // A proxy that has moved on to another broker is at both for a moment.
+    let mut proxies =
+        Vec::from_iter(all.iter_mut().flat_map(|it| std::mem::take(&mut it.2.proxies)));
+    proxies.sort_by_key(|it| (it.address, it.name.clone(), it.age_millis));
+    proxies.dedup_by_key(|it| (it.address, it.name.clone()));
+    for ProxyAccess { address, name, report, .. } in proxies {
+        all.push((format!("proxy {}", one_line(&name)), address.to_string(), report));
+    }
+    for (.., AccessReport { uses, .. }) in &mut all {
+        uses.retain(|it| it.connections > 0 || it.last_millis as u128 <= args.within.as_millis());
+        uses.sort_by(|a, b| (a.kind, &a.user, &a.client).cmp(&(b.kind, &b.user, &b.client)));
+    }
     for (name, addr, of) in &all {
         let is_newer =
             |it: &&(_, _, AccessReport)| it.0 == *name && it.2.users_version > of.users_version;
@@ -72,11 +91,11 @@ pub(super) async fn run(tool: &CliContext, args: &SecurityArgs) -> Result<(), Ad
 
     let rows = all.iter().map(|(name, addr, of)| {
         [
-            (*name).to_owned(),
-            (*addr).clone(),
-            of.access_control.clone(),
-            of.tls.clone(),
-            joined(&of.authority),
+            name.clone(),
+            addr.clone(),
+            one_line(&of.access_control),
+            one_line(&of.tls),
+            one_line(&joined(&of.authority)),
             joined(&of.cluster_keys),
             joined(of.users_in_log.as_ref().map(users_in_log)),
             joined(&of.secondary_passwords),
@@ -97,7 +116,7 @@ pub(super) async fn run(tool: &CliContext, args: &SecurityArgs) -> Result<(), Ad
     let rows = Vec::from_iter(uses.map(|(addr, it)| {
         let last =
             if it.connections > 0 { "connected".to_owned() } else { span(it.last_millis) + " ago" };
-        [(*addr).clone(), it.client.clone(), one_line(&it.user), last, one_line(&use_text(it))]
+        [addr.clone(), one_line(&it.client), one_line(&it.user), last, one_line(&use_text(it))]
     }));
     if rows.is_empty() {
         text += "These servers have seen no client that the next step of a change would refuse.\n";

@@ -86,7 +86,7 @@ impl RequestError {
             E::Settings(SettingsError::Config(error)) if error.is_forbidden() => {
                 ResponseCode::NoPermission
             }
-            E::Denied(refusal) => refusal_code(refusal),
+            E::Denied(denial) => denial.code(),
             E::NoTopicToSend(_)
             | E::NoTopicToPull(_)
             | E::NoTopicToCommit(_)

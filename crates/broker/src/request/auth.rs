@@ -39,11 +39,13 @@ fn change(
         &call.table_writer(),
         now,
         |table| {
-            if broker.authorizer.is_still_allowed(request, from.ip()) {
-                change(table)
-            } else {
-                Err(AclTableError::SenderChanged)
+            let is_allowed = broker.authorizer.is_still_allowed(request, from.ip());
+            let changed =
+                if is_allowed { change(table) } else { Err(AclTableError::SenderChanged) };
+            if let Some(refusal) = changed.as_ref().err().filter(|it| it.is_forbidden()) {
+                broker.audit_refusal(request, from, &refusal.to_string());
             }
+            changed
         },
     )?;
     broker.scheduler().register_users();
@@ -195,8 +197,9 @@ pub(crate) fn report(call: &RequestContext<'_>, _: Command) -> HandlerResult {
     let RequestContext { broker, now, .. } = *call;
     let (cluster_keys, users_in_log) = (broker.tables.users.cluster_keys(), broker.users_in_log());
     let users_version = broker.users_version();
+    let proxies = broker.proxy_reports.access(broker.clock.monotonic(now));
     let mut report =
-        AccessReport { cluster_keys, users_in_log, users_version, ..AccessReport::default() };
+        AccessReport { cluster_keys, proxies, users_in_log, users_version, ..<_>::default() };
     broker.authorizer.add_to(&mut report, now);
     broker.runtime.report_tls(&mut report);
     Ok(Command::success().with_body(json::to_vec(&report)))

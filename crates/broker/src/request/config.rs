@@ -5,6 +5,8 @@ use skua_protocol::request::GetBrokerConfigResponse;
 use skua_protocol::{Command, json};
 
 use super::context::{HandlerResult, RequestContext};
+use crate::client::sender;
+use crate::error::SettingsError;
 
 /// Changes keys that may change while the broker runs. If one is refused, none changes.
 pub(crate) fn update(call: &RequestContext<'_>, request: Command) -> HandlerResult {
@@ -17,7 +19,13 @@ pub(crate) fn update(call: &RequestContext<'_>, request: Command) -> HandlerResu
         ConfigRequester::Operator
     };
     let save = |settings: &_| broker.runtime.save_settings(settings);
-    broker.settings.update(&changes, by, &broker.store, save, now)?;
+    let updated = broker.settings.update(&changes, by, &broker.store, save, now);
+    if let Err(SettingsError::Config(refusal)) = &updated
+        && refusal.is_forbidden()
+    {
+        broker.audit_refusal(&request, sender(&**call.peer, &request), &refusal.to_string());
+    }
+    updated?;
     for warning in changes.iter().filter_map(|entry| settings.warning_of_update(&entry.key)) {
         skua_coverage::warn!("{warning}");
     }

@@ -65,8 +65,9 @@ pub(crate) fn skip(call: &RequestContext<'_>, request: Command) -> HandlerResult
         }
     };
     let record = Record::parse(&bytes).map_err(|cause| RequestError::Other(cause.to_string()))?;
-    let from = sender(&**peer, &request).ip();
-    broker.authorizer.check_record(&request, from, &record).map_err(RequestError::Denied)?;
+    let from = sender(&**peer, &request);
+    let checked = broker.authorizer.check_record(&request, from.ip(), &record);
+    checked.map_err(|refusal| broker.deny(&request, from, refusal))?;
     if record.sys_flag() & FLAG_INNER_BATCH != 0 {
         return refused("it is stored in one record with a batch; reset the offset instead".into());
     }

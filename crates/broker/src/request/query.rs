@@ -104,12 +104,12 @@ fn found_answer(broker: &Broker, user: Option<RetryUser>, mut found: KeyQueryRes
 
 /// One message by its physical offset.
 pub(crate) fn view(call: &RequestContext<'_>, request: Command) -> HandlerResult {
-    let RequestContext { broker, peer, now, .. } = *call;
+    let RequestContext { broker, peer, .. } = *call;
     let header: ViewMessageById = request.header()?;
     let missing = || RequestError::NoMessageToView(header.offset);
     let offset = u64::try_from(header.offset).map_err(|_| missing())?;
-    let bytes = open_message(broker, &**peer, &request, PhysicalOffset(offset), now)?
-        .ok_or_else(missing)?;
+    let bytes =
+        open_message(broker, &**peer, &request, PhysicalOffset(offset))?.ok_or_else(missing)?;
     Record::parse(&bytes).map_err(|_| missing())?;
     Ok(Command::success().with_body(bytes))
 }

@@ -1,5 +1,5 @@
 //! Records each refused request of a producer or a consumer, whichever step has refused it, and lists the
-//! refusals (770046).
+//! refusals (770046) together with those that proxies report (770050).
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -16,10 +16,6 @@ use smol_str::SmolStr;
 
 use super::context::{HandlerResult, RequestContext};
 use crate::broker::Broker;
-use crate::runtime::ScheduledTaskKind;
-
-/// Refusals share a write of the audit log for this time.
-const AUDIT_DELAY_MS: i64 = 1000;
 
 /// A longer name is left out, so that a request that waits keeps little memory.
 const NAME_LEN_MAX: usize = 512;
@@ -163,14 +159,16 @@ impl Broker {
     pub fn record_refusal(&self, request: RefusedRequest<'_>) {
         let now = self.clock.catch_up();
         self.refusals.record(request, self.clock.monotonic(now));
-        if self.authorizer.denials.has_audited() {
-            self.clock.wake_at(ScheduledTaskKind::Upkeep, now.plus(AUDIT_DELAY_MS));
-        }
+        self.authorizer.denials.audit_connection(request.client, request.code, request.remark, now);
+        self.wake_to_save_refusals();
     }
 
     /// For the ports of this broker.
     pub fn refusal_recorder(self: Arc<Self>) -> RefusalRecorder {
-        RefusalRecorder::new(move |request| self.record_refusal(request))
+        let broker = Arc::downgrade(&self);
+        RefusalRecorder::new(move |request| {
+            broker.upgrade().inspect(|broker| broker.record_refusal(request));
+        })
     }
 
     /// Records a request that access control has refused. Its words about its client prove nothing.
@@ -193,12 +191,26 @@ impl Broker {
     }
 
     fn recent_refusals(&self) -> Vec<Refusal> {
-        self.refusals.recent(self.lasting_ms(), self.clock.monotonic(self.clock.now()))
+        let now = self.clock.monotonic(self.clock.now());
+        [self.refusals.recent(self.lasting_ms(), now), self.proxy_reports.refusals(now)].concat()
     }
 }
 
 pub(super) fn list(call: &RequestContext<'_>, _: Command) -> HandlerResult {
     Ok(Command::success().with_body(json::to_vec(&call.broker.recent_refusals())))
+}
+
+pub(super) fn keep_report(call: &RequestContext<'_>, request: Command) -> HandlerResult {
+    let RequestContext { broker, peer, now, .. } = *call;
+    let (from, bytes_max) = (peer.remote_addr().ip(), broker.tables.quota.budget.proxy_reports());
+    let new =
+        broker.proxy_reports.put(from, &request.body, bytes_max, broker.clock.monotonic(now))?;
+    for it in new {
+        let why = format!("the proxy at {from}: {}", it.remark);
+        broker.authorizer.denials.audit_connection(it.client, &it.code, &why, now);
+    }
+    broker.wake_to_save_refusals();
+    Ok(Command::success())
 }
 
 #[cfg(test)]

@@ -37,8 +37,9 @@ pub(super) fn serve(call: &RequestContext<'_>, request: Command) -> HandlerOutco
     // The call could carry any message to any user, so no rule can allow it.
     let brokers = authorizer.brokers().map(|account| account.access_key());
     if authorizer.is_enabled() && (brokers.is_none() || brokers != authorizer.user_of(&request)) {
-        let refusal = Command::error(ResponseCode::NoPermission, "only brokers relay calls");
-        return Ok(ServiceOutcome::Reply(refusal));
+        let why = "only brokers relay calls";
+        call.broker.audit_refusal(&request, call.peer.remote_addr(), why);
+        return Ok(ServiceOutcome::Reply(Command::error(ResponseCode::NoPermission, why)));
     }
     let RelayToProducer { user } = request.header()?;
     let invalid = || RequestError::Other("the body is no call to a producer".to_owned());

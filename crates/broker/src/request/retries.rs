@@ -7,14 +7,13 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use skua_acl::{ACCESS_KEY, Authorizer};
+use skua_acl::{ACCESS_KEY, AuthError, Authorizer};
 use skua_protocol::Command;
 use skua_protocol::names::RETRY_PREFIX;
 use skua_protocol::permission::Action;
 use skua_protocol::properties::{ORIGIN_GROUP, Properties, RETRY_TOPIC};
 
 use crate::broker::Broker;
-use crate::error::RequestError;
 use crate::pop::receipt::{is_shared_with, may_be_shared};
 
 /// The sender of a request about a retry topic that groups may share.
@@ -41,13 +40,11 @@ impl RetryUser {
         })
     }
 
-    fn check(&self, group: &str, actions: &'static [Action]) -> Result<(), RequestError> {
+    fn check(&self, group: &str, actions: &'static [Action]) -> Result<(), AuthError> {
         if !is_shared_with(&self.topic, group) {
             return Ok(());
         }
-        self.authorizer
-            .check_group(self.user.as_deref(), self.from, group, actions)
-            .map_err(RequestError::Denied)
+        self.authorizer.check_group(self.user.as_deref(), self.from, group, actions)
     }
 
     pub(crate) fn may_read(&self, message: Properties<'_>) -> bool {
@@ -74,7 +71,7 @@ impl RetryUser {
         &self,
         broker: &Broker,
         actions: &'static [Action],
-    ) -> Result<(), RequestError> {
+    ) -> Result<(), AuthError> {
         broker.tables.popping_groups(&self.topic).try_for_each(|group| self.check(group, actions))
     }
 }

@@ -226,7 +226,8 @@ impl SendRequest<'_> {
         }
         for queue in queues {
             let user = self.request.fields.get(ACCESS_KEY);
-            authorizer.check_publish(user, self.from.ip(), queue).map_err(RequestError::Denied)?;
+            let checked = authorizer.check_publish(user, self.from.ip(), queue);
+            checked.map_err(|refusal| self.broker.deny(self.request, self.from, refusal))?;
         }
         Ok(())
     }

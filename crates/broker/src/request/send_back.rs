@@ -51,8 +51,8 @@ pub(crate) fn send_back(call: &RequestContext<'_>, request: Command) -> HandlerR
 
     let missing = || RequestError::NoMessageAt(header.offset);
     let offset = u64::try_from(header.offset).map_err(|_| missing())?;
-    let bytes = open_message(broker, &**peer, &request, PhysicalOffset(offset), now)?
-        .ok_or_else(missing)?;
+    let bytes =
+        open_message(broker, &**peer, &request, PhysicalOffset(offset))?.ok_or_else(missing)?;
     let record = Record::parse(&bytes).map_err(|_| missing())?;
     let id = header.origin_msg_id.as_deref().unwrap_or_default();
     let unique_id = record.properties().get(properties::UNIQ_KEY);

@@ -35,8 +35,9 @@ pub(crate) fn update(call: &RequestContext<'_>, request: Command) -> HandlerResu
         return Err(RequestError::SystemTopic(topic.to_owned()));
     }
     if mapping.hosted_queues.values().flatten().any(|item| item.bname != broker.identity.name) {
-        let from = call.peer.remote_addr().ip();
-        broker.authorizer.check_foreign_queues(&request, from).map_err(RequestError::Denied)?;
+        let from = crate::client::sender(&**call.peer, &request);
+        let checked = broker.authorizer.check_foreign_queues(&request, from.ip());
+        checked.map_err(|refusal| broker.deny(&request, from, refusal))?;
     }
     broker.tables.static_topics.check(topic, &mapping, header.force == Some(true))?;
     let config = TopicConfig {

@@ -159,7 +159,7 @@ table! {
     UpdateAndCreateStaticTopic => static_topic::update, Blocking, Replica, Tables, Counted [Topic];
     DeleteTopicInBroker => topic::delete, Blocking, Master, Tables, Counted [Topic];
     DeleteTopicInBrokerList => topic::delete_list, Blocking, Master, Tables, Counted [DeletedTopics];
-    DropDeletions => deletion::drop_failed, Blocking, Master, Tables, Counted [Files("drop failed deletions")];
+    DropDeletions => deletion::drop_failed, Blocking, Master, Tables, Counted [FailedDeletions];
     GetTopicConfig => topic::get, Inline, Anyone, Nothing, Counted;
     GetAllTopicConfig => topic::get_all, Blocking, Anyone, CopiedTable, Counted;
     GetSystemTopicListFromBroker => topic::system_list, Inline, Anyone, Nothing, Counted;
@@ -206,6 +206,7 @@ table! {
     GetChanges => audit::newest, Blocking, Anyone, Nothing, Counted;
     GetAccessReport => auth::report, Blocking, Anyone, Nothing, Counted;
     GetRefusals => refusals::list, Blocking, Anyone, Nothing, Counted;
+    ReportProxy => refusals::keep_report, Blocking, Anyone, Nothing, Exempt;
     GetLoggedErrors => runtime::logged_errors, Blocking, Anyone, Nothing, Counted;
     GetBrokerRuntimeInfo => runtime::info, Blocking, Anyone, Nothing, Counted;
 
@@ -270,7 +271,7 @@ mod tests {
         ResetMasterFlushOffset GetEscaped RaftControl HandOver TakeOver DeleteExpiredCommitLog \
         CleanExpiredConsumeQueue CleanUnusedTopic UpdateColdDataFlowCtrConfig \
         RemoveColdDataFlowCtrConfig SetCommitLogReadMode ExportRocksDbConfigToJson \
-        NotifyMinBrokerIdChange RelayToProducer";
+        NotifyMinBrokerIdChange RelayToProducer ReportProxy";
 
     #[test]
     fn every_change_of_shared_state_is_behind_the_fence() {

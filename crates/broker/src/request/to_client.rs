@@ -43,7 +43,7 @@ pub(crate) fn running_info(call: &RequestContext<'_>, request: Command) -> Handl
 
 /// Lets a consumer consume one stored message now, and returns the result. Reads the disk.
 pub(crate) fn consume_directly(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
-    let RequestContext { broker, peer, now, .. } = *call;
+    let RequestContext { broker, peer, .. } = *call;
     let mut header: ConsumeMessageDirectly = request.header()?;
     let group = header.consumer_group.to_string();
     let client = header.client_id.as_deref().unwrap_or("null").to_owned();
@@ -51,7 +51,7 @@ pub(crate) fn consume_directly(call: &RequestContext<'_>, request: Command) -> H
     let (_, offset) =
         parse_offset_id(id).map_err(|cause| RequestError::Other(cause.to_string()))?;
     let missing = || RequestError::NoMessageToView(offset.0 as i64);
-    let body = open_message(broker, &**peer, &request, offset, now)?.ok_or_else(missing)?;
+    let body = open_message(broker, &**peer, &request, offset)?.ok_or_else(missing)?;
     let topic = header.topic.as_ref().and_then(|topic| broker.tables.topics.get(topic));
     let config = broker.tables.groups.get(&group);
     header.broker_name = Some(broker.identity.name.as_str().into());

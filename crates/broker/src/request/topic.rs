@@ -65,8 +65,9 @@ fn check_shared(
     topic: &str,
     actions: &'static [Action],
 ) -> Result<(), RequestError> {
-    let user = RetryUser::of(call.broker, request, topic, || sender(&**call.peer, request));
-    user.map_or(Ok(()), |user| user.check_change(call.broker, actions))
+    let (broker, from) = (call.broker, sender(&**call.peer, request));
+    let Some(user) = RetryUser::of(broker, request, topic, || from) else { return Ok(()) };
+    user.check_change(broker, actions).map_err(|refusal| broker.deny(request, from, refusal))
 }
 
 fn change(

@@ -48,7 +48,7 @@ pub(crate) fn end(call: &RequestContext<'_>, request: Command) -> HandlerOutcome
     if !asked.at_slave
         && let Some(found) = broker.store.hot_record(asked.half_at)
     {
-        let bytes = open_record(broker, &**peer, &request, found, now)?;
+        let bytes = open_record(broker, &**peer, &request, found)?;
         let half = asked.half(broker, bytes, now)?;
         if let Some(ended) = broker.transaction_context().try_end(&half, asked.ending, now) {
             return Ok(reply(Ok(asked.answer(broker, &**peer, &half, ended?))));
@@ -57,7 +57,7 @@ pub(crate) fn end(call: &RequestContext<'_>, request: Command) -> HandlerOutcome
     let peer = peer.clone();
     Ok(call.blocking(move |broker| {
         let found = broker.store.appended_record_at(asked.half_at, None)?.ok_or_else(missing)?;
-        let bytes = open_record(broker, &*peer, &request, found, now)?;
+        let bytes = open_record(broker, &*peer, &request, found)?;
         let half = asked.half(broker, bytes, now)?;
         let ended = if asked.at_slave {
             broker.acting_slave().end_acting(&half, asked.ending.decision, now)?
@@ -185,7 +185,7 @@ pub(crate) fn resume_check(call: &RequestContext<'_>, request: Command) -> Handl
     let (_, offset) = parse_offset_id(header.msg_id.as_deref().unwrap_or_default())
         .map_err(|error| failed(&error))?;
     let missing = || failed(&"there is no such message");
-    let bytes = open_message(broker, &**peer, &request, offset, now)?.ok_or_else(missing)?;
+    let bytes = open_message(broker, &**peer, &request, offset)?.ok_or_else(missing)?;
     let record = Record::parse(&bytes).map_err(|error| failed(&error))?;
     // In other topics, a sender can write any real topic into the properties.
     let is_half = [CHECK_MAX_TIME_TOPIC, HALF_TOPIC].contains(&record.topic());

@@ -14,6 +14,7 @@ use skua_ha::{
     AdmissionPolicy, DuplicateBrokerId, LinkError, LogRange, MasterAction, MasterLink,
     MasterLinkOptions, ReplicaProgress, checksum,
 };
+use skua_protocol::refusals::ConnectionFault;
 use skua_protocol::{Millis, PhysicalOffset};
 use skua_remoting::canonical;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -141,12 +142,16 @@ async fn serve(
     accepted: AcceptedConnection,
     permit: &PeerPermit,
 ) {
-    let NodeParts { runtime, broker, store, replicas, .. } = &*shared.parts;
+    let NodeParts { runtime, broker, store, replicas, auth, .. } = &*shared.parts;
     let (addr, local) = (canonical(accepted.remote), accepted.local);
+    let record_refusal = |fault, why: &dyn std::fmt::Display| {
+        auth.record_refusal(addr.ip(), fault, &format_args!("the port for replication: {why}"));
+    };
     let stream = match runtime.timeout(HANDSHAKE_TIMEOUT, accepted.stream).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => {
             skua_coverage::warn!(%addr, %error, "a replication connection was refused");
+            record_refusal(ConnectionFault::Tls, &error);
             return;
         }
         Err(_) => {
@@ -173,6 +178,9 @@ async fn serve(
             return;
         }
     };
+    if link_error == LinkError::Unauthenticated {
+        record_refusal(ConnectionFault::Account, &link_error);
+    }
     if let LinkError::MustAdopt(id) = link_error {
         tracing::info!(%addr, %id, "a broker gets the replica set id");
     } else if to == AllowedPeer::Master {

@@ -38,6 +38,9 @@ headers! {
     /// Skua only. The answer's body is a list of [`crate::refusals::Refusal`].
     request GetRefusals => () {}
 
+    /// Skua only. The body is a [`crate::body::ProxyReport`].
+    request ReportProxy => () {}
+
     /// Skua only. The answer's body is a list of [`crate::body::LoggedError`], the newest first.
     request GetLoggedErrors => () {}
 

@@ -320,11 +320,14 @@ pub struct ClientTls {
     /// Grows with each reload, so that connections check their servers again.
     reloads: AtomicU64,
     watched: Mutex<WatchedFiles>,
+    tolerated: ToleratedUses,
 }
 
 struct LoadedClientFiles {
     config: Arc<ClientConfig>,
     verifier: Arc<dyn ServerCertVerifier>,
+    /// The number of trusted certificates; 0 if servers are not checked.
+    authorities: usize,
 }
 
 impl std::fmt::Debug for ClientTls {
@@ -343,7 +346,13 @@ impl ClientTls {
     pub fn new(options: ClientTlsOptions) -> Result<Arc<Self>, TlsError> {
         let watched = WatchedFiles::new([&options.own.key, &options.own.cert, &options.trust]);
         let (loaded, reloads) = (ArcSwap::from_pointee(Self::load(&options)?), AtomicU64::new(0));
-        Ok(Arc::new(Self { loaded, reloads, watched: Mutex::new(watched), options }))
+        let (watched, tolerated) = (Mutex::new(watched), ToleratedUses::default());
+        Ok(Arc::new(Self { loaded, reloads, watched, tolerated, options }))
+    }
+
+    /// Adds the authorities of the servers that were called while several authorities were trusted.
+    pub fn add_to(&self, report: &mut AccessReport) {
+        self.tolerated.add_to(report, now());
     }
 
     /// Whether servers get a certificate, which may name a user.
@@ -371,27 +380,45 @@ impl ClientTls {
     fn session(
         self: &Arc<Self>,
         chain: Option<&[CertificateDer<'_>]>,
-        name: ServerName<'static>,
+        (name, server): (ServerName<'static>, IpAddr),
         opened: UnixTime,
     ) -> io::Result<ServerSession> {
-        let reloads = self.reloads();
+        let (reloads, loaded) = (self.reloads(), self.loaded.load());
         if let Some((cert, between)) = chain.and_then(<[_]>::split_first) {
-            let verifier = &self.loaded.load().verifier;
-            verifier.verify_server_cert(cert, between, &name, &[], opened).map_err(|error| {
-                io::Error::other(format!("the server's certificate is no longer trusted: {error}"))
-            })?;
+            loaded.verifier.verify_server_cert(cert, between, &name, &[], opened).map_err(
+                |error| {
+                    io::Error::other(format!(
+                        "the server's certificate is no longer trusted: {error}"
+                    ))
+                },
+            )?;
         }
-        Ok(ServerSession { tls: self.clone(), name, opened, reloads })
+        let _tolerated = self.record_authority(chain, server);
+        Ok(ServerSession { tls: self.clone(), name, server, opened, reloads, _tolerated })
+    }
+
+    fn record_authority(
+        &self,
+        chain: Option<&[CertificateDer<'_>]>,
+        server: IpAddr,
+    ) -> Option<Arc<()>> {
+        let cert = chain?.first().filter(|_| self.loaded.load().authorities > 1)?;
+        let name = |of| common_name(cert, of).unwrap_or_default();
+        let texts = (name(CertificateField::Subject), name(CertificateField::Issuer));
+        self.tolerated.record(Tolerance::Authority, server, texts, now())
     }
 
     fn load(options: &ClientTlsOptions) -> Result<LoadedClientFiles, TlsError> {
         let ClientTlsOptions { test, own, check_servers, trust, server_name } = options;
         let versions = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()?;
+        let mut authorities = 0;
         let verifier: Arc<dyn ServerCertVerifier> = if check_servers & !test {
             let trust =
                 trust.as_ref().ok_or(TlsError::Missing { key: "tls.client.trustCertPath" })?;
-            Arc::new(TrustedServerVerifier::new(files::certs(trust)?, server_name.clone()))
+            let trusted = files::certs(trust)?;
+            authorities = trusted.len();
+            Arc::new(TrustedServerVerifier::new(trusted, server_name.clone()))
         } else {
             Arc::new(AcceptAnyServerCert)
         };
@@ -402,7 +429,7 @@ impl ClientTls {
             let own = files::certified(own, ["tls.client.keyPath", "tls.client.certPath"])?;
             config.with_client_cert_resolver(Arc::new(rustls::sign::SingleCertAndKey::from(own)))
         };
-        Ok(LoadedClientFiles { config: Arc::new(config), verifier })
+        Ok(LoadedClientFiles { config: Arc::new(config), verifier, authorities })
     }
 
     /// Connects by TLS. `addr` is the `host:port` of the server. The connection fails as soon as the
@@ -415,10 +442,12 @@ impl ClientTls {
         let host = addr.rsplit_once(':').map_or(addr, |(host, _)| host);
         let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
         let name = ServerName::try_from(host).map_err(io::Error::other)?;
-        let reloads = self.reloads();
+        let (reloads, server) = (self.reloads(), socket.peer_addr()?.ip());
         let connector = TlsConnector::from(self.loaded.load().config.clone());
         let stream = connector.connect(name.clone(), stream::PrefixedStream::new(socket)).await?;
-        let session = ServerSession { tls: self.clone(), name, opened: UnixTime::now(), reloads };
+        let _tolerated = self.record_authority(stream.get_ref().1.peer_certificates(), server);
+        let (tls, opened) = (self.clone(), UnixTime::now());
+        let session = ServerSession { tls, name, server, opened, reloads, _tolerated };
         Ok(MaybeTlsStream::connected(stream.into(), session))
     }
 }

@@ -94,9 +94,12 @@ enum Session {
 pub(super) struct ServerSession {
     pub tls: Arc<ClientTls>,
     pub name: ServerName<'static>,
+    pub server: IpAddr,
     pub opened: UnixTime,
     /// The reloads of the client's files that the certificate was checked against.
     pub reloads: u64,
+    /// Counts the connection as open.
+    pub _tolerated: Option<Arc<()>>,
 }
 
 /// A server's knowledge of a client's connection. See [`ServerTls::admit`].
@@ -166,9 +169,13 @@ impl MaybeTlsStream {
             Some(Session::Client(old)) if old.reloads != old.tls.reloads() => Session::Client(
                 old.tls.session(self.peer_certificates(), old.client, old.opened)?,
             ),
-            Some(Session::Server(old)) if old.reloads != old.tls.reloads() => Session::Server(
-                old.tls.session(self.peer_certificates(), old.name.clone(), old.opened)?,
-            ),
+            Some(Session::Server(old)) if old.reloads != old.tls.reloads() => {
+                Session::Server(old.tls.session(
+                    self.peer_certificates(),
+                    (old.name.clone(), old.server),
+                    old.opened,
+                )?)
+            }
             _ => return Ok(()),
         };
         self.session = Some(Box::new(new));

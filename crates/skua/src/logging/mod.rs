@@ -15,7 +15,9 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use anyhow::Context;
 use clap::{Args, ValueEnum};
+use skua_broker::AuditLog;
 use skua_protocol::sync::lock;
+use tracing_subscriber::filter::ParseError;
 use tracing_subscriber::fmt::{self, MakeWriter};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
@@ -72,10 +74,17 @@ fn levels_of_environment() -> Option<String> {
     std::env::var("RUST_LOG").ok().filter(|levels| !levels.is_empty())
 }
 
+/// The lines of the audit log always pass, so that nobody can hide a change by a change of the levels.
+fn filter_of(levels: &str) -> Result<EnvFilter, ParseError> {
+    let audit = AuditLog::TRACING_TARGET;
+    let others = levels.split(',').filter(|it| !it.trim_start().starts_with(audit));
+    EnvFilter::try_new(Vec::from_iter(others.chain([&*format!("{audit}=info")])).join(","))
+}
+
 /// Starts the log, before anything is logged.
 pub(crate) fn start(args: &LogArgs) -> anyhow::Result<()> {
     let levels = levels_of_environment().unwrap_or_else(|| DEFAULT_LOG_LEVELS.to_owned());
-    let filter = EnvFilter::try_new(&levels)
+    let filter = filter_of(&levels)
         .with_context(|| format!("RUST_LOG={levels} is not a list of log levels"))?;
     let (filter, handle) = reload::Layer::new(filter);
     let file = match &args.log_file {
@@ -116,7 +125,7 @@ pub(crate) fn set_levels(levels: &str) {
     if *held == levels {
         return;
     }
-    let changed = EnvFilter::try_new(levels)
+    let changed = filter_of(levels)
         .map_err(|cause| cause.to_string())
         .and_then(|filter| running.filter.reload(filter).map_err(|cause| cause.to_string()));
     match changed {
@@ -163,6 +172,22 @@ impl<'a> MakeWriter<'a> for LogWriterFactory {
             (Some(file), false) => Box::new(&**file),
             (None, true) => Box::new(fields::TruncatingJsonWriter(io::stderr())),
             (None, false) => Box::new(io::stderr()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_levels_hide_the_lines_of_the_audit_log() {
+        const AUDIT: &str = AuditLog::TRACING_TARGET;
+        for levels in ["off", "skua_broker=off", &format!("{AUDIT}=off,{AUDIT}[{{action}}]=off")] {
+            let filter = filter_of(levels).expect("valid levels");
+            let is_logged = || tracing::event_enabled!(target: AUDIT, tracing::Level::INFO, action);
+            let logger = tracing_subscriber::registry().with(filter);
+            assert!(tracing::subscriber::with_default(logger, is_logged), "{levels}");
         }
     }
 }

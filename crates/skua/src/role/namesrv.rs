@@ -51,7 +51,7 @@ impl NameServer {
         let accounts = Accounts::of(&settings)?;
         // Its access control can begin at any time, with the first broker that has some.
         options.proxies = super::proxies(&settings.server, !matches!(accounts, Accounts::Open));
-        let audit = Arc::new(NamesrvAudit::new(&settings, tls.server.clone()));
+        let audit = NamesrvAudit::new(&settings, keys.kv_config_path.as_ref(), tls.clone());
         let namesrv = Arc::new(Namesrv::new(NamesrvOptions {
             settings,
             budget: MemoryLimits::get().budget,
@@ -62,8 +62,9 @@ impl NameServer {
         let serves = |code: RequestCode| code.server() == request_code::ServerKind::NameServer;
         let recorder = namesrv.clone();
         let refusals = RefusalRecorder::new(move |it| recorder.record_refusal(it, clock::now()));
+        let refusals = audit.clone().refusal_recorder(refusals);
         let service =
-            guarded(namesrv.clone(), serves, accounts, to_brokers, Some(audit), refusals.clone());
+            guarded(namesrv.clone(), serves, accounts, to_brokers, audit, refusals.clone());
         let options = ServerOptions { refusals, ..options };
         // Both ports have the same guard, because it learns the brokers' account from registrations.
         let servers =

@@ -1,4 +1,4 @@
-//! The audit log of a name server, and its report for `skua security`.
+//! The audit log of a name server or a controller, and its report for `skua security`.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,12 +10,16 @@ use skua_protocol::body::AuditEntry;
 use skua_protocol::names::{
     DELETED_TOPICS_KEY, HAD_SLAVES_KEY, ORDER_TOPIC_CONFIG, SKUA_NAMESPACE,
 };
+use skua_protocol::refusals::RefusalRecorder;
 use skua_protocol::request::GetChanges;
 use skua_protocol::request_code::RequestEffect;
+use skua_protocol::tolerated::AccessReport;
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
-use skua_remoting::tls::ServerTls;
 use skua_store::ConfigFiles;
 use skua_store::disk::RealDisk;
+
+use crate::clock;
+use crate::security::TlsContext;
 
 /// No name server accepts a longer change of its settings.
 const SETTINGS_LEN_MAX: usize = 512 << 10;
@@ -23,16 +27,29 @@ const SETTINGS_LEN_MAX: usize = 512 << 10;
 pub(crate) struct NamesrvAudit {
     folder: PathBuf,
     log: AuditLog,
-    pub tls: Arc<ServerTls>,
+    pub denials: DenialCounts,
+    tls: TlsContext,
 }
 
 impl NamesrvAudit {
-    /// Several name servers can share the folder of `kvConfigPath`, so the port is in the name.
-    pub(crate) fn new(settings: &Settings, tls: Arc<ServerTls>) -> Self {
-        let name = format!("audit-{}", settings.server.listen_port);
-        let folder = Path::new(&settings.namesrv.kv_config_path).with_file_name(name);
+    /// The files go into a folder beside the path `beside`. Several servers can share that place, so the port
+    /// is in the folder's name.
+    pub(crate) fn new(settings: &Settings, beside: &Path, tls: TlsContext) -> Arc<Self> {
+        let folder = beside.with_file_name(format!("audit-{}", settings.server.listen_port));
         let files = ConfigFiles::new(Arc::new(RealDisk), folder.clone(), Arc::new(|| Ok(())));
-        Self { folder, log: AuditLog::new(files), tls }
+        Arc::new(Self { folder, log: AuditLog::new(files), denials: DenialCounts::default(), tls })
+    }
+
+    /// Notes the refused connections that belong into the audit log, and passes all refusals to `next`.
+    pub(crate) fn refusal_recorder(self: Arc<Self>, next: RefusalRecorder) -> RefusalRecorder {
+        RefusalRecorder::new(move |it| {
+            self.denials.audit_connection(it.client, it.code, it.remark, clock::now());
+            next.record(it);
+        })
+    }
+
+    pub(super) fn add_tls_to(&self, report: &mut AccessReport) {
+        self.tls.add_to(report);
     }
 
     /// The action, the target and the new values of a request. `None` for reads, and for the requests
@@ -51,7 +68,8 @@ impl NamesrvAudit {
         let is_routine = if is_other_user {
             matches!(code, RequestCode::QueryDataVersion | RequestCode::BrokerHeartbeat)
         } else {
-            code.is_from_brokers() || is_of_brokers
+            // Only a tool names the winner of an election.
+            code.is_from_brokers() && field("designateElect") != "true" || is_of_brokers
         };
         if code.effect() == RequestEffect::Reads || is_routine {
             return None;
@@ -69,7 +87,9 @@ impl NamesrvAudit {
             }
             _ => field("brokerName").to_owned(),
         };
-        let new = if code == RequestCode::UpdateNamesrvConfig {
+        let is_of_settings =
+            matches!(code, RequestCode::UpdateNamesrvConfig | RequestCode::UpdateControllerConfig);
+        let new = if is_of_settings {
             let keys =
                 Properties::parse(&request.body[..request.body.len().min(SETTINGS_LEN_MAX)], "");
             let shown = |key: &str, value: &str| {
@@ -78,6 +98,8 @@ impl NamesrvAudit {
             Vec::from_iter(keys.iter().map(|it| shown(&it.key, &it.value))).join(", ")
         } else if code == RequestCode::PutKvConfig {
             format!("value={:.2048}", field("value"))
+        } else if code == RequestCode::ControllerElectMaster {
+            format!("brokerId={:.32}", field("brokerId"))
         } else {
             String::new()
         };
@@ -95,11 +117,11 @@ impl NamesrvAudit {
         self.log.save();
     }
 
-    pub(super) fn save_refusals(&self, denials: &DenialCounts, now: Millis) {
-        if denials.has_audited() {
+    pub(super) fn save_refusals(&self, now: Millis) {
+        if self.denials.has_audited() {
             self.make_folder();
         }
-        self.log.save_refusals(denials, now);
+        self.log.save_refusals(&self.denials, now);
     }
 
     pub(super) fn newest(&self, request: &Command) -> Command {

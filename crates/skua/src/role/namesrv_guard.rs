@@ -25,8 +25,7 @@ use bytes::{Bytes, BytesMut};
 use skua_acl::binding::BINDING_FIELD;
 use skua_acl::{
     ACCESS_KEY, AttestationSigner, AuthCheckKind, AuthError, AuthThrottle, Authorizer,
-    AuthorizerOptions, Credentials, DenialCounts, Signer, SignerAttestation, ThrottleDecision,
-    signer_name,
+    AuthorizerOptions, Credentials, Signer, SignerAttestation, ThrottleDecision, signer_name,
 };
 use skua_broker::{broker_account_is_admin, configured_users, inner_credentials};
 use skua_config::Settings;
@@ -105,17 +104,16 @@ impl Accounts {
 }
 
 /// `serves` names the requests of the service, which is a name server or a controller. Only a name server
-/// has an audit log, and keeps refusals for the tools.
+/// keeps refusals for the tools.
 pub(crate) fn guarded(
     service: Arc<dyn Service>,
     serves: fn(RequestCode) -> bool,
     accounts: Accounts,
     client: Client,
-    audit: Option<Arc<NamesrvAudit>>,
+    audit: Arc<NamesrvAudit>,
     refusals: RefusalRecorder,
 ) -> Arc<dyn Service> {
     let (is_open, accounts) = match accounts {
-        Accounts::Open if audit.is_none() => return service,
         Accounts::Open => (true, None),
         Accounts::NotConfigured => (false, None),
         Accounts::Known(authorizer) => (false, Some(authorizer)),
@@ -132,7 +130,6 @@ pub(crate) fn guarded(
         user_versions: Mutex::default(),
         checks: AuthCheckLimiter::new(MemoryLimits::get().budget),
         trials: AuthThrottle::default(),
-        denials: DenialCounts::default(),
         waiting: Mutex::default(),
         proxies: Mutex::default(),
     });
@@ -142,8 +139,7 @@ pub(crate) fn guarded(
 
 async fn save_refusals(guard: Weak<NamesrvAuthorizer>) {
     while let Some(guard) = guard.upgrade() {
-        let Some(audit) = guard.audit.clone() else { return };
-        let save = move || audit.save_refusals(&guard.denials, clock::now());
+        let save = move || guard.audit.save_refusals(clock::now());
         let _ = tokio::task::spawn_blocking(save).await;
         tokio::time::sleep(AUDIT_INTERVAL).await;
     }
@@ -152,7 +148,7 @@ async fn save_refusals(guard: Weak<NamesrvAuthorizer>) {
 struct NamesrvAuthorizer {
     /// Everybody may change everything.
     is_open: bool,
-    audit: Option<Arc<NamesrvAudit>>,
+    audit: Arc<NamesrvAudit>,
     refusals: RefusalRecorder,
     /// The connections that have asked for the queues of message groups, and whether they have shown the
     /// brokers' account.
@@ -165,7 +161,6 @@ struct NamesrvAuthorizer {
     user_versions: Mutex<UserVersions>,
     checks: AuthCheckLimiter,
     trials: AuthThrottle,
-    denials: DenialCounts,
     /// Requests that wait for a broker's answer, by connection. If the connection has ended
     /// meanwhile, its broker is not registered.
     waiting: Mutex<PendingRegistrations>,
@@ -331,7 +326,7 @@ impl Service for NamesrvAuthorizer {
         }
         let is_guarded = |code: &RequestCode| {
             let is_own = matches!(code, RequestCode::GetChanges | RequestCode::GetAccessReport);
-            is_own && self.audit.is_some()
+            is_own
                 || (self.serves)(*code)
                     && (code.effect() == RequestEffect::Changes
                         || matches!(code.right(), RequiredPermission::Cluster(_)))
@@ -484,13 +479,10 @@ impl NamesrvAuthorizer {
                 lock(&self.user_versions).record(peer.id(), &request);
             }
         }
-        let Some(audit) = self.audit.clone() else {
-            return self.service.clone().serve(peer, request, now);
-        };
+        let audit = self.audit.clone();
         if code == RequestCode::GetChanges {
-            let guard = self.clone();
             return ServiceOutcome::Blocking(Box::new(move || {
-                audit.save_refusals(&guard.denials, now);
+                audit.save_refusals(now);
                 ServiceOutcome::Reply(audit.newest(&request))
             }));
         }
@@ -499,7 +491,7 @@ impl NamesrvAuthorizer {
             self.accounts.iter().for_each(|authorizer| authorizer.add_to(&mut report, now));
             let learned = if self.has_attesting_brokers() { "learned" } else { "off" };
             report.access_control = if self.accounts.is_some() { "on" } else { learned }.to_owned();
-            audit.tls.add_to(&mut report);
+            audit.add_tls_to(&mut report);
             return ServiceOutcome::Reply(Command::success().with_body(json::to_vec(&report)));
         }
         let Some(entry) = NamesrvAudit::entry(code, &request, is_other_user) else {
@@ -624,7 +616,7 @@ impl NamesrvAuthorizer {
             self.trials.failed(peer.id(), from, now);
         }
         let why: String = refused.why.chars().take(256).collect();
-        self.denials.audit(peer.remote_addr(), user, code.name(), &why, now);
+        self.audit.denials.audit(peer.remote_addr(), user, code.name(), &why, now);
         why
     }
 
@@ -642,7 +634,7 @@ impl NamesrvAuthorizer {
             why += " (brokers need the innerClientAuthenticationCredentials of the cluster, or \
                     authenticationEnabled=false in this server's file)";
         }
-        if let Some(unlogged) = self.denials.count(AuthCheckKind::Authentication, now) {
+        if let Some(unlogged) = self.audit.denials.count(AuthCheckKind::Authentication, now) {
             tracing::warn!(what = code.name(), %from, %why, unlogged_before = unlogged, "change refused");
         }
         let remark =

@@ -231,3 +231,25 @@ fn a_message_is_dispatched_to_queues_that_its_sender_may_publish_to() {
         assert_eq!(send(queues), ResponseCode::NoPermission as i32, "{queues}");
     }
 }
+
+#[test]
+fn refusals_that_depend_on_the_content_are_in_the_audit_log() {
+    use skua_protocol::request::{AuthCreateUser, RelayToProducer, UpdateBrokerConfig};
+
+    let test = tenants(
+        "enableMultiDispatch=true\nauthorizationWhitelist=3001\nauthenticationWhitelist=3001\n",
+    );
+    let further = test.message("Mine", 0, "INNER_MULTI_DISPATCH\u{1}Victim\u{2}");
+    let create = AuthCreateUser { username: Some("root".into()) };
+    for request in [
+        by("mallory", &further).with_body("x"),
+        by("mallory", &create).with_body(r#"{"password":"x","userType":"Super"}"#),
+        by("mallory", &UpdateBrokerConfig {}).with_body("authorizationEnabled=false"),
+        by("mallory", &RelayToProducer { user: None }),
+    ] {
+        let (name, answer) = (name_of(&request), test.call(request));
+        let entries = test.broker.authorizer.denials.take_audited(test.now);
+        let [entry] = &entries[..] else { panic!("{name}: {answer:?}, {entries:?}") };
+        assert_eq!((&*entry.user, &*entry.target), ("mallory", name));
+    }
+}

@@ -39,6 +39,7 @@ fn every_administrative_request_has_a_subject() {
         Code::NotifyMinBrokerIdChange,
         Code::GetEscaped,
         Code::RelayToProducer,
+        Code::ReportProxy,
         Code::ExchangeBrokerHaInfo,
         Code::NotifyBrokerRoleChanged,
         Code::SwitchTimerEngine,

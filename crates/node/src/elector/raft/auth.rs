@@ -140,7 +140,7 @@ mod tests {
 
     fn brokers(secret: Option<&str>, guarded: bool) -> PeerAuth {
         let account = secret.map(|secret| Credentials::new("inner", secret));
-        PeerAuth { account, guarded }
+        PeerAuth { account, guarded, ..PeerAuth::default() }
     }
 
     const FIRST: HandshakeAcceptor = HandshakeAcceptor { group: 7, id: PeerId(1) };
@@ -175,7 +175,11 @@ mod tests {
     {
         let step = |keys: &str| {
             let account = Credentials::from_json(&format!(r#"{{"accessKey":"inner",{keys}}}"#));
-            PeerAuth { account: Some(account.expect("valid")), guarded: true }
+            PeerAuth {
+                account: Some(account.expect("valid")),
+                guarded: true,
+                ..PeerAuth::default()
+            }
         };
         let steps = [
             r#""secretKey":"old""#,

@@ -45,6 +45,7 @@ use super::peer_queue::{PeerQueue, send_all};
 use crate::peer_auth::PeerAuth;
 use crate::peer_connections::{PeerConnections, PeerPermit};
 use crate::runtime::{AcceptedConnection, Listener, Runtime, Task};
+use skua_protocol::refusals::ConnectionFault;
 
 const MAGIC: &[u8; 8] = b"SKUAPEER";
 const ADDRESS_LEN_MAX: usize = 255;
@@ -257,12 +258,21 @@ impl PeerNetwork {
         let (permit, addr) = (self.enter(remote)?, canonical(remote));
         Some(async move {
             let received = async {
-                let (stream, certified) = self.runtime.timeout(HANDSHAKE_TIMEOUT, stream).await??;
+                let opened = self.runtime.timeout(HANDSHAKE_TIMEOUT, stream).await?;
+                let (stream, certified) = opened.inspect_err(|error| {
+                    self.record_refusal(addr.ip(), ConnectionFault::Tls, error);
+                })?;
                 self.receive_all(stream, (addr.ip(), certified.as_deref()), &member, &permit).await
             };
             let received = async { received.await.unwrap_or_else(|error| log_end(addr, &error)) };
             permit.serve(received).await;
         })
+    }
+
+    fn record_refusal(&self, from: IpAddr, fault: ConnectionFault, error: &io::Error) {
+        if is_refusal(error) {
+            self.auth.record_refusal(from, fault, &format_args!("the port for members: {error}"));
+        }
     }
 
     /// Whether a member's address names this one. Names of hosts are not looked up.
@@ -336,7 +346,8 @@ impl PeerNetwork {
                     runtime.system().random()?,
                 ),
             )
-            .await??;
+            .await?
+            .inspect_err(|error| self.record_refusal(host, ConnectionFault::Account, error))?;
         if self.auth.guarded && self.auth.account.is_some() {
             // It has proved the brokers' account.
             permit.prove();
@@ -510,12 +521,16 @@ async fn read_address(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Strin
 }
 
 /// Logs the end of a connection: as a warning only if the other side breaks the members' protocol.
+/// False if the connection has only ended.
+fn is_refusal(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::Other | io::ErrorKind::InvalidData)
+}
+
 fn log_end(addr: std::net::SocketAddr, error: &io::Error) {
-    match error.kind() {
-        io::ErrorKind::Other | io::ErrorKind::InvalidData => {
-            skua_coverage::warn!(%addr, %error, "a connection to the peer port was refused");
-        }
-        _ => tracing::debug!(%addr, %error, "a member's connection ended"),
+    if is_refusal(error) {
+        skua_coverage::warn!(%addr, %error, "a connection to the peer port was refused");
+    } else {
+        tracing::debug!(%addr, %error, "a member's connection ended");
     }
 }
 

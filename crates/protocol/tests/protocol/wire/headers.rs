@@ -45,7 +45,7 @@ fn all_headers() -> Vec<Headers> {
         DeleteSubscriptionGroupList, DeleteTopicInBrokerList, DropDeletions, GetAccessReport,
         EndTransaction, ExchangeBrokerHaInfo, ExportRocksDbConfigToJson, GetAllConsumerOffset,
         GetAllDelayOffset, GetEndedQueues, GetEscaped, GetGroupSums, GetRefusals, GetTopicSums,
-        GetLoggedErrors,
+        GetLoggedErrors, ReportProxy,
         GetAllMessageRequestMode, GetAllProducerInfo,
         GetAllSubscriptionGroupConfig, GetAllTopicConfig, GetAllTopicListFromNameServer,
         GetBrokerClusterInfo, GetBrokerConfig, GetBrokerConsumeStats, GetBrokerEpochCache,

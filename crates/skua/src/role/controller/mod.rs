@@ -16,6 +16,7 @@ use skua_node::{ControllerNode, controller_options};
 use skua_remoting::{Client, HandoffConnection, ProtocolHandoff, Server};
 use tokio::io::AsyncReadExt;
 
+use super::namesrv_audit::NamesrvAudit;
 use super::namesrv_guard::{Accounts, guarded};
 use super::{listen, server_options, stop_servers};
 use crate::http::HealthRegistry;
@@ -53,12 +54,15 @@ impl ControllerRole {
         let listener = listen("controllerDLegerPeers", host, port, &bind)?;
         let runtime =
             runtime::of_server(&tls, Some((&settings.controller.config_store_path).into()));
+        let audit = NamesrvAudit::new(&settings, &group.root, tls.clone());
+        options.refusals = audit.clone().refusal_recorder(<_>::default());
+        tls.brokers.record_refusals_in(options.refusals.clone());
         let node = ControllerNode::start(&runtime, settings, &tls.brokers).await?;
 
         let to_brokers = Client::new(tls.signed_calls());
         let serves = |code| request::handler(code).is_some();
         let guarded =
-            guarded(node.service().clone(), serves, accounts, to_brokers, None, <_>::default());
+            guarded(node.service().clone(), serves, accounts, to_brokers, audit, <_>::default());
         options.limits.frame_len_max = FRAME_LEN_MAX;
         options.limits.requests_in_flight_max = IN_FLIGHT_MAX;
         options.other_protocol = Some(members(node.acceptor()));

@@ -150,6 +150,15 @@ fn a_stranger_gets_only_what_the_threat_model_says() {
     Client::connect(namesrv, "guess").and_then(|mut it| it.call(route)).expect("an answer");
     let change = "mqadmin updateKvConfig -s space -k key -v text";
     assert!(as_admin(&cluster).args(change.split(' ')).status().expect("it runs").success());
+    let change = format!(
+        "mqadmin updateControllerConfig -a {controller} -k notifyBrokerRoleChanged -v true"
+    );
+    assert!(as_admin(&cluster).args(change.split(' ')).status().expect("it runs").success());
+    for addr in [namesrv, broker, &controller, &proxy.addr] {
+        let mut socket = TcpStream::connect(addr).expect("a connection");
+        socket.write_all(b"\x16\x03\x01\x00\x04none").expect("sent");
+        let _ = socket.read_to_end(&mut Vec::new());
+    }
     let audit = |options: &str| {
         let output = as_admin(&cluster)
             .args(["changes", "--json", "-l", "999"])
@@ -158,20 +167,35 @@ fn a_stranger_gets_only_what_the_threat_model_says() {
         let entries: Vec<Value> =
             serde_json::from_slice(&output.expect("it runs").stdout).expect("a list");
         let text = |it: &Value| {
-            ["broker", "user", "action", "target"]
+            ["broker", "user", "action", "target", "new"]
                 .map(|name| it[name].as_str().unwrap_or_default())
                 .join(",")
         };
         Vec::from_iter(entries.iter().map(text))
     };
-    let (changes, refusals) = (audit(""), audit("--refused"));
-    assert!(changes.contains(&format!("{namesrv},admin,put kv config,space/key")), "{changes:?}");
+    let wait_for = |options: &str, start: String| {
+        let has_entry = || audit(options).iter().any(|it| it.starts_with(&start)).then_some(());
+        wait_until(&start, PATIENCE, has_entry);
+    };
+    wait_for("", format!("{namesrv},admin,put kv config,space/key"));
+    wait_for(
+        "",
+        format!("{controller},admin,update controller config,,notifyBrokerRoleChanged=true"),
+    );
     for refusal in [
         format!("{namesrv},,refuse,PUT_KV_CONFIG"),
         format!("{namesrv},guess,refuse,GET_ROUTEINFO_BY_TOPIC"),
+        format!("{namesrv},,refuse,connection"),
+        format!("{controller},,refuse,CONTROLLER_ELECT_MASTER"),
+        format!("{controller},,refuse,connection"),
         "broker-a,,refuse,SEND_MESSAGE".into(),
     ] {
-        assert!(refusals.contains(&refusal), "{refusals:?}");
+        wait_for("--refused", refusal);
+    }
+    let security = as_admin(&cluster).args(["security", "--json"]).output().expect("it runs");
+    let reports: Vec<Value> = serde_json::from_slice(&security.stdout).expect("a list");
+    for addr in [&controller, &proxy.addr] {
+        assert!(reports.iter().any(|it| it["address"] == **addr), "{addr}: {reports:?}");
     }
 }
 
