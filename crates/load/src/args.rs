@@ -136,9 +136,12 @@ pub struct CommonArgs {
     /// Longest wait for an answer, in seconds.
     #[arg(long, default_value_t = 10.0, value_parser = parse_seconds)]
     pub timeout: f64,
-    /// Connect by TLS. The certificates of the servers are not checked.
+    /// Connect by TLS without a check of the servers, if neither the context nor tls.properties asks for TLS.
     #[arg(long, conflicts_with = "grpc")]
     pub tls: bool,
+    /// The TLS that all tools use.
+    #[arg(skip)]
+    pub(crate) configured_tls: Option<Arc<ClientTls>>,
     /// The user that signs each request. Calls by gRPC are not signed.
     #[arg(long, env = "SKUA_ACCESS_KEY", requires = "secret_key")]
     pub access_key: Option<String>,
@@ -249,7 +252,8 @@ impl CommonArgs {
     }
 
     fn client_tls(&self) -> Result<Option<Arc<ClientTls>>, TlsError> {
-        self.tls.then(|| ClientTls::new(ClientTlsOptions::default())).transpose()
+        let unchecked = || self.tls.then(|| ClientTls::new(ClientTlsOptions::default()));
+        self.configured_tls.clone().map(Ok).or_else(unchecked).transpose()
     }
 
     fn account(&self) -> Option<Credentials> {

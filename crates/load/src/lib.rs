@@ -28,11 +28,13 @@ mod timestamp;
 pub mod usage;
 
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Serialize;
 use skua_cluster::client::route;
 use skua_cluster::failure::AdminError;
+use skua_remoting::tls::ClientTls;
 
 use args::{BenchCommand, CommonArgs, ConnectArgs, ConsumeArgs, NamesrvArgs, ProduceArgs};
 use connection::ConnectionError;
@@ -79,8 +81,21 @@ enum BenchError {
     Task(String),
 }
 
-/// Runs the benchmark and prints its report.
-pub fn run(args: &BenchArgs) -> ExitCode {
+/// Runs the benchmark and prints its report. `tls` is set if the settings of the tools ask for TLS.
+pub fn run(mut args: BenchArgs, tls: Option<Arc<ClientTls>>) -> ExitCode {
+    match &mut args.what {
+        BenchCommand::Produce(ProduceArgs { common, grpc: None, .. })
+        | BenchCommand::Consume(ConsumeArgs { common, grpc: None, .. }) => {
+            common.configured_tls = tls
+        }
+        BenchCommand::Echo(_) | BenchCommand::Store(_) => {}
+        _ if tls.is_some() => {
+            let why = "the context or tls.enable asks for TLS, but only `produce` and `consume` without \
+                       --grpc can use it. Run this benchmark without that setting";
+            return skua_admin::fail("bench", why, 1);
+        }
+        _ => {}
+    }
     let result = match &args.what {
         BenchCommand::Produce(produce) => {
             print(&produce.common, on_this_thread(measure_produce(produce)))

@@ -135,7 +135,10 @@ pub fn main() -> ExitCode {
         CliCommand::Backup(what) => {
             return tools::backup::run(&what, server::broker_settings(what.config_file()));
         }
-        CliCommand::Bench(args) => return skua_load::run(&args),
+        CliCommand::Bench(args) => match security::tool_tls() {
+            Ok(tls) => return skua_load::run(args, tls),
+            Err(error) => Err(error),
+        },
         CliCommand::Doctor(args) => return skua_admin::doctor::run(&args),
         CliCommand::Completion { shell } => {
             completion::script(shell).map(|text| skua_admin::say(&text))
