@@ -38,8 +38,7 @@ pub async fn configs(
 ) -> Result<Vec<(String, SubscriptionGroupConfig)>, AdminError> {
     let mut found = Vec::new();
     for addr in addrs {
-        let mut table = cluster.groups(addr).await?.subscription_group_table;
-        found.extend(table.remove(name).map(|config| (addr.clone(), config)));
+        found.extend(cluster.group(addr, name).await?.map(|config| (addr.clone(), config)));
     }
     Ok(found)
 }
@@ -95,8 +94,7 @@ impl<'a> GroupChange<'a> {
     ) -> Result<Self, AdminError> {
         let mut found = Vec::new();
         for (broker, addr) in route::require_masters(brokers)? {
-            let config = cluster.groups(addr).await?.subscription_group_table.remove(name);
-            found.push((broker, addr, config));
+            found.push((broker, addr, cluster.group(addr, name).await?));
         }
         Ok(Self { cluster, brokers: found })
     }

@@ -433,8 +433,7 @@ async fn retries(
     if !pops && !is_read && (reads(&usual).await || !reads(topic).await) {
         return Ok(usual);
     }
-    let groups = cluster.groups(addr).await?.subscription_group_table;
-    let why = if groups.get(group).is_some_and(|of| of.consume_message_orderly) {
+    let why = if cluster.group(addr, group).await?.is_some_and(|of| of.consume_message_orderly) {
         format!(
             "a group that pops in order (FIFO) reads no retries. Send it to the topic {topic} \
              instead (--to topic), where all groups get it"

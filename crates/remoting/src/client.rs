@@ -184,6 +184,7 @@ impl Client {
             // The directions are those of a server. Here long frames are answers, and requests are queued.
             (limits.pools.long_requests, limits.pools.answers) =
                 (pools.answers, pools.short_requests);
+            limits.pools.connections = pools.connections;
             proxied_for = Some(holder);
         }
         Self(Arc::new(ClientState {

@@ -150,7 +150,7 @@ pub(crate) fn spawn(
     remote_addr: SocketAddr,
 ) -> io::Result<Arc<ConnectionHandle>> {
     let id = ConnectionId::next();
-    let local_addr = socket.local_addr()?;
+    let (local_addr, has_tls) = (socket.local_addr()?, socket.has_tls());
     let link = Arc::new_cyclic(|link: &Weak<ConnectionHandle>| {
         let outbox = shared.pushes.as_ref().map(|all| Outbox::new(all, link.clone()));
         ConnectionHandle::new(id, remote_addr, local_addr, &shared.limits, outbox)
@@ -179,7 +179,7 @@ pub(crate) fn spawn(
         served_in_round: false,
         tally: LocalCounters::default(),
         peer: Arc::clone(&link) as Arc<dyn Peer>,
-        registration: ConnectionRegistration::new(shared, &link),
+        registration: ConnectionRegistration::new(shared, &link, has_tls),
     };
     tokio::spawn(run(connection));
     Ok(link)

@@ -15,7 +15,9 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 
 use crate::blocking::BlockingPool;
-use crate::connection_memory::{ConnectionPermit, Evictable, PLAIN_CONNECTION_BYTES};
+use crate::connection_memory::{
+    ConnectionPermit, Evictable, PLAIN_CONNECTION_BYTES, TLS_CONNECTION_BYTES,
+};
 use crate::link::{ConnectionHandle, wall_clock};
 use crate::proxy_protocol::TrustedProxies;
 use crate::tls::ServerTls;
@@ -233,7 +235,7 @@ impl TransportState {
 pub(crate) struct ConnectionRegistration {
     pub shared: Arc<TransportState>,
     pub link: Arc<ConnectionHandle>,
-    /// Only the connections of a server have one.
+    /// Set for the connections that clients cause: those of a server, and those of a proxy for its clients.
     pub permit: Option<ConnectionPermit>,
 }
 
@@ -247,12 +249,36 @@ impl Evictable for ConnectionHandle {
     }
 }
 
+/// A connection that a proxy has opened for its client.
+struct ProxiedConnection {
+    link: Arc<ConnectionHandle>,
+    client: QuotaOwner,
+}
+
+impl Evictable for ProxiedConnection {
+    fn owner(&self) -> QuotaOwner {
+        self.client.clone()
+    }
+
+    fn evict(&self) {
+        self.link.close();
+    }
+}
+
 impl ConnectionRegistration {
-    pub(crate) fn new(shared: &Arc<TransportState>, link: &Arc<ConnectionHandle>) -> Self {
+    pub(crate) fn new(
+        shared: &Arc<TransportState>,
+        link: &Arc<ConnectionHandle>,
+        has_tls: bool,
+    ) -> Self {
         RemotingMetrics::add(&shared.metrics.connections_now, 1);
         shared.links().insert(link.id(), Arc::clone(link));
-        let memory = &shared.limits.pools.connections;
-        let permit = shared.is_server.then(|| memory.add(link.clone(), PLAIN_CONNECTION_BYTES));
+        let evictable: Option<Arc<dyn Evictable>> = match shared.proxied_for.clone() {
+            Some(client) => Some(Arc::new(ProxiedConnection { link: link.clone(), client })),
+            None => shared.is_server.then(|| link.clone() as _),
+        };
+        let bytes = if has_tls { TLS_CONNECTION_BYTES } else { PLAIN_CONNECTION_BYTES };
+        let permit = evictable.map(|it| shared.limits.pools.connections.add(it, bytes));
         Self { shared: Arc::clone(shared), link: Arc::clone(link), permit }
     }
 

@@ -2,14 +2,17 @@
 
 use std::ffi::c_int;
 use std::fs::File;
+use std::net::Ipv4Addr;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, OnceLock};
+use std::sync::{LazyLock, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use skua_config::ServerConfig;
 use skua_protocol::memory::{MemoryBudget, limit_decoded_bodies, set_pressure_probe};
+use skua_protocol::quota::{FairQuota, QuotaOwner, keeping};
 use skua_remoting::pool::MemoryPools;
 
 const M_TRIM_THRESHOLD: c_int = -1;
@@ -111,6 +114,33 @@ impl MemoryLimits {
             }
             std::thread::sleep(MEASUREMENT_TTL);
         }
+    }
+
+    /// Reserves the memory to decode an answer until its body is dropped. Fails if the process would then
+    /// be nearly full.
+    pub(crate) fn reserve_decoding(body: Bytes) -> Result<Bytes, String> {
+        /// A list of small numbers needs four times its text, and a vector that grows needs twice that.
+        const DECODED_FACTOR: u64 = 8;
+        static DECODING: LazyLock<FairQuota> = LazyLock::new(FairQuota::default);
+        let Self { pressure, budget, .. } = Self::get();
+        let needed = body.len() as u64 * DECODED_FACTOR;
+        let permit = DECODING.take(QuotaOwner::at(Ipv4Addr::UNSPECIFIED.into()), needed);
+        let fits = || {
+            let (reserved, _) = DECODING.taken_and_own(permit.holder());
+            pressure.private_bytes().unwrap_or(0) + reserved <= budget.critical()
+        };
+        if !fits() {
+            trim_allocator();
+            if !fits() {
+                return Err(format!(
+                    "it may need {} MiB, and too little is free of the console's {} MiB. Give the \
+                     console more memory, or use the command line",
+                    needed.div_ceil(1 << 20),
+                    budget.0 >> 20
+                ));
+            }
+        }
+        Ok(keeping(body, permit))
     }
 
     /// The memory of this process. A server calls [`start`](Self::start) first.

@@ -7,8 +7,7 @@ use std::sync::atomic::Ordering;
 
 use serde::Serialize;
 use skua_protocol::body::{
-    GroupSummary, LastMinuteCounts, SubscriptionGroupConfig, SummaryPage, TopicProgress,
-    TopicSummary,
+    GroupSummary, LastMinuteCounts, SubscriptionGroupConfig, TopicProgress, TopicSummary,
 };
 use skua_protocol::request::{GetGroupSums, GetSumsOfGroup, GetTopicSums};
 use skua_protocol::{Command, Millis, json};
@@ -27,6 +26,11 @@ use crate::topic_table::{Topic, queue_id};
 /// time even if all its queues must be loaded.
 const PAGE_ITEMS_MAX: usize = if cfg!(test) { 20 } else { 8192 };
 
+/// A page also ends after this many bytes, because tenants choose the length of their rows.
+const PAGE_LEN_MAX: usize = 4 << 20;
+/// The delays of a retry policy in a page. Tools keep all pages, so only the answer about one group has more.
+const LISTED_DELAYS_MAX: usize = 32;
+
 /// A read of the commit log counts as this many items.
 const LOG_READ_ITEMS: usize = if cfg!(test) { 1 } else { 16 };
 
@@ -37,7 +41,12 @@ pub(crate) fn groups(call: &RequestContext<'_>, request: Command) -> HandlerResu
     let GetGroupSums { after } = request.header()?;
     let groups = call.broker.tables.groups.after(after.as_deref());
     let row = |group: &SubscriptionGroupConfig| {
-        let (sums, items) = of_group(call.broker, group, call.now);
+        let (mut sums, items) = of_group(call.broker, group, call.now);
+        if let Some(config) = &mut sums.config {
+            config.subscription_data_set = None;
+            let policy = config.group_retry_policy.customized_retry_policy.as_mut();
+            policy.into_iter().for_each(|it| it.next.truncate(LISTED_DELAYS_MAX));
+        }
         (GroupSummary { slow: Vec::new(), ..sums }, items)
     };
     Ok(page(groups, |group| &group.group_name, row))
@@ -71,23 +80,27 @@ pub(crate) fn topics(call: &RequestContext<'_>, request: Command) -> HandlerResu
     Ok(page(topics, |topic| &topic.config.topic_name, |topic| of_topic(call.broker, topic)))
 }
 
-/// `rest` is sorted by name. `row` also returns the number of its queues and clients.
+/// Writes a [`SummaryPage`](skua_protocol::body::SummaryPage). `rest` is sorted by name. `row` also returns the number of its queues and clients.
 fn page<T, R: Serialize>(
     rest: impl Iterator<Item = Arc<T>>,
     name: impl Fn(&T) -> &str,
     row: impl Fn(&T) -> (R, usize),
 ) -> Command {
-    let (mut page, mut items) = (SummaryPage { next: None, rows: Vec::new() }, 0);
+    let (mut rows, mut next, mut items) = (b"[".to_vec(), None, 0);
     for one in rest {
         let (row, more) = row(&one);
-        page.rows.push(row);
+        if items > 0 {
+            rows.push(b',');
+        }
+        serde_json::to_writer(&mut rows, &row).expect("a row has text keys, and memory takes all");
         items += 1 + more;
-        if items >= PAGE_ITEMS_MAX {
-            page.next = Some(name(&one).to_owned());
+        if items >= PAGE_ITEMS_MAX || rows.len() >= PAGE_LEN_MAX {
+            next = Some(name(&one).to_owned());
             break;
         }
     }
-    Command::success().with_body(json::to_vec(&page))
+    let parts: [&[u8]; 5] = [br#"{"next":"#, &json::to_vec(&next), br#","rows":"#, &rows, b"]}"];
+    Command::success().with_body(parts.concat())
 }
 
 /// The id and the end of each of the first `queues` queues.
@@ -198,6 +211,7 @@ fn of_topic(broker: &Broker, topic: &Topic) -> (TopicSummary, usize) {
 #[cfg(test)]
 mod tests {
     use serde::de::DeserializeOwned;
+    use skua_protocol::body::SummaryPage;
     use skua_protocol::body::{SubscriptionData, TopicConfig};
 
     use super::*;

@@ -128,7 +128,7 @@ fn check_name(broker: &Broker, topic: &str) -> Result<(), RequestError> {
 
 fn check_not_system(broker: &Broker, topic: &str) -> Result<(), RequestError> {
     let checked = broker.settings().broker.validate_system_topic_when_update_topic;
-    if checked && broker.system_topics.contains(topic) {
+    if checked && broker.system_topics.contains(topic) || topic == names::METADATA_TOPIC {
         return Err(RequestError::SystemTopic(topic.to_owned()));
     }
     Ok(())

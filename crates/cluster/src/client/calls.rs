@@ -1,7 +1,7 @@
 //! The requests to brokers that several tools make. `addr` is always the address of a broker.
 
 use skua_protocol::body::{
-    ConsumeStats, ConsumerConnection, ConsumerRunningInfo, GroupList, ProducerTable,
+    ConsumeStats, ConsumerConnection, ConsumerRunningInfo, GroupList, GroupSummary, ProducerTable,
     SubscriptionGroupConfig, SubscriptionGroupTable, TopicConfig, TopicConfigSerializeWrapper,
     TopicOffset, TopicStats,
 };
@@ -10,8 +10,8 @@ use skua_protocol::request::{
     GetAllProducerInfo, GetAllSubscriptionGroupConfig, GetAllTopicConfig, GetConsumeStats,
     GetConsumerConnectionList, GetConsumerRunningInfo, GetLoggedErrors, GetMaxOffset,
     GetMaxOffsetResponse, GetMinOffset, GetMinOffsetResponse, GetProducerConnectionList,
-    GetTopicConfig, GetTopicStatsInfo, QueryTopicConsumeByWho, UpdateAndCreateSubscriptionGroup,
-    UpdateAndCreateTopic,
+    GetSumsOfGroup, GetTopicConfig, GetTopicStatsInfo, QueryTopicConsumeByWho,
+    UpdateAndCreateSubscriptionGroup, UpdateAndCreateTopic,
 };
 use skua_protocol::{ResponseCode, json};
 
@@ -39,7 +39,22 @@ impl ClusterClient {
         }
     }
 
-    /// All groups. Use this for one group too, because the request for one group creates it.
+    /// One group, if it exists. RocketMQ's request for one group would create it.
+    pub async fn group(
+        &self,
+        addr: &str,
+        name: &str,
+    ) -> Result<Option<SubscriptionGroupConfig>, AdminError> {
+        match self.broker_json::<GroupSummary>(addr, &GetSumsOfGroup { group: name.into() }).await {
+            Ok(summary) => Ok(Some(summary.config())),
+            Err(none) if none.is_code(ResponseCode::SubscriptionGroupNotExist) => Ok(None),
+            Err(AdminError::Refused { .. }) => {
+                Ok(self.groups(addr).await?.subscription_group_table.remove(name))
+            }
+            Err(failure) => Err(failure),
+        }
+    }
+
     pub async fn groups(&self, addr: &str) -> Result<SubscriptionGroupTable, AdminError> {
         self.broker(addr, &GetAllSubscriptionGroupConfig::default()).await?.json()
     }

@@ -52,6 +52,17 @@ pub const CONCURRENT_REQUESTS_MAX: usize = 16;
 
 static CLIENT_OPTIONS: OnceLock<ClientOptions> = OnceLock::new();
 
+/// Returns the body of an answer if the process has room to decode it, and else the reason.
+pub type AnswerCheck = fn(Bytes) -> Result<Bytes, String>;
+
+static ANSWER_CHECK: OnceLock<AnswerCheck> = OnceLock::new();
+
+/// Makes all clients of this process check long answers. A server needs that, because tenants can make the
+/// tables of a cluster larger than its memory.
+pub fn check_answers_with(check: AnswerCheck) {
+    let _ = ANSWER_CHECK.set(check);
+}
+
 /// Sets the account and the TLS options for all calls of this process. Only the first call of this
 /// function has an effect; make it before the first request.
 pub fn connect_with(options: ClientOptions) {
@@ -191,7 +202,8 @@ impl ClusterClient {
     /// A cluster that is called with these options in place of those of [`connect_with`].
     pub fn with(mut options: ClientOptions, name_servers: Vec<String>, timeout: Duration) -> Self {
         // A whole table of topics or groups can be longer than the frames that servers accept.
-        options.limits.frame_len_max = json::TEXT_LEN_MAX;
+        let pool = options.proxied_for.as_ref().map(|it| it.pools.answers.limit() as usize);
+        options.limits.frame_len_max = pool.unwrap_or(json::TEXT_LEN_MAX);
         let has_account = options.hook.is_some();
         let runtime = TokioRuntime::new(Client::new(options));
         Self { has_account, ..Self::on(runtime, name_servers, timeout) }
@@ -293,9 +305,21 @@ impl ClusterClient {
         request: Command,
         timeout: Duration,
     ) -> Result<Command, AdminError> {
-        let server = RequestCode::from_i32(request.code).map(RequestCode::server);
+        const UNCHECKED_LEN_MAX: usize = 4096;
+        let code = RequestCode::from_i32(request.code);
+        let server = code.map(RequestCode::server);
         let answer = self.runtime.call(addr, request, timeout).await;
-        let command = answer.map_err(|cause| AdminError::Call { addr: addr.to_owned(), cause })?;
+        let mut command =
+            answer.map_err(|cause| AdminError::Call { addr: addr.to_owned(), cause })?;
+        // Each login needs the configuration, and no tenant can make that longer.
+        if let Some(check) = ANSWER_CHECK.get()
+            && command.body.len() > UNCHECKED_LEN_MAX
+            && code != Some(RequestCode::GetBrokerConfig)
+        {
+            let unread =
+                |why| AdminError::other(format!("an answer of {addr} was not read: {why}"));
+            command.body = check(command.body).map_err(unread)?;
+        }
         if server == Some(ServerKind::NameServer) {
             self.versions.borrow_mut().insert(addr.to_owned(), command.version);
         }

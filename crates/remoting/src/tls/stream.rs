@@ -153,6 +153,10 @@ impl MaybeTlsStream {
         session.user.clone()
     }
 
+    pub(crate) fn has_tls(&self) -> bool {
+        !matches!(self.kind, StreamKind::Plain(_))
+    }
+
     /// `None` without TLS.
     pub(super) fn peer_certificates(&self) -> Option<&[CertificateDer<'static>]> {
         let StreamKind::Tls(stream) = &self.kind else { return None };

@@ -34,6 +34,27 @@ async fn until_free(pools: &MemoryPools) {
     until("empty pools", || pools.all().iter().all(|pool| pool.held() == 0)).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_connections_of_a_proxy_count_for_its_clients() {
+    use skua_protocol::quota::QuotaOwner;
+    use skua_remoting::{Client, ClientOptions, ProxiedClient};
+
+    // An eighth of this is guaranteed, which is room for four connections.
+    let (running, pools) = (start(<_>::default()), MemoryPools::new(MemoryBudget(256 << 10)));
+    let addr = running.server.local_addr().to_string();
+    let mut clients = Vec::new();
+    for user in ["ann"].into_iter().chain(["eve"; 11]) {
+        let proxied = ProxiedClient { holder: QuotaOwner::User(user.into()), pools: pools.clone() };
+        let client = Client::new(ClientOptions { proxied_for: Some(proxied), ..<_>::default() });
+        client.call(&addr, raw(ECHO, ""), 60_000).await.expect("an answer");
+        clients.push(client);
+    }
+    tokio::task::block_in_place(|| pools.connections.shed());
+    let open = |it: &Client| it.metrics().connections_now.load(SeqCst);
+    until("closed connections", || clients.iter().map(open).sum::<u64>() == 8).await;
+    assert_eq!(open(&clients[0]), 1);
+}
+
 #[tokio::test]
 async fn long_requests_of_all_connections_wait_for_room_and_short_ones_pass() {
     let (running, pools) = start_small(NEVER);

@@ -160,3 +160,11 @@ fn a_long_list_of_long_group_names_does_not_block_the_tables() {
     assert_eq!(answer.code, 0, "{:?}", answer.remark);
     assert_eq!(code(&mut test, delete("T")), Some(0));
 }
+
+#[test]
+fn no_setting_lets_the_topic_of_the_tables_be_deleted() {
+    let test = TestBroker::with("validateSystemTopicWhenUpdateTopic=false");
+    let topic = skua_protocol::names::METADATA_TOPIC.into();
+    let answer = test.request(&skua_protocol::request::DeleteTopicInBroker { topic });
+    assert_eq!(answer.code, skua_protocol::ResponseCode::InvalidParameter as i32);
+}

@@ -39,7 +39,7 @@ use skua_admin::console::{Account, ClusterMonitors, Console, QueryParams};
 use skua_cluster::failure::AdminError;
 use skua_protocol::quota::{FairQuota, QuotaOwner, keeping, may_take};
 use skua_remoting::tls::{KeyFiles, ServerTls, ServerTlsOptions};
-use skua_remoting::{ClientOptions, RpcHook};
+use skua_remoting::{ClientOptions, ProxiedClient, RpcHook};
 use tokio::net::TcpListener;
 
 use super::{HealthRegistry, MetricFamily, MetricsSource, metric};
@@ -146,6 +146,8 @@ pub(crate) async fn start(
     }
     let header = access.user_header.unwrap_or(HeaderName::from_static("x-forwarded-user"));
     let login = LoginProxy { networks: access.trusted_proxy, header, account: tool_credentials()? };
+    skua_cluster::client::check_answers_with(MemoryLimits::reserve_decoding);
+    let options = counted_for(QuotaOwner::at(Ipv4Addr::UNSPECIFIED.into()), options);
     let watches = Arc::new(ClusterMonitors::started(name_servers, &options)?);
     let own = Arc::<HealthRegistry>::default();
     own.all_started();
@@ -172,6 +174,12 @@ pub(crate) async fn start(
     let url = format!("{}://{addr}/", if tls.is_some() { "https" } else { "http" });
     tokio::spawn(super::accept(listener, routes, tls));
     Ok(url)
+}
+
+/// Lets long answers wait until the pool of answers has room for `holder`.
+fn counted_for(holder: QuotaOwner, options: ClientOptions) -> ClientOptions {
+    let proxied_for = Some(ProxiedClient { holder, pools: MemoryLimits::get().pools.clone() });
+    ClientOptions { proxied_for, ..options }
 }
 
 /// Reads the certificate, and renewed ones until the process ends.
@@ -329,9 +337,9 @@ async fn answer(
     // A request without a name would get the user of the console's own certificate.
     let nameless = || RpcHook(Arc::new(|request, _| request.fields.set(ACCESS_KEY, "")));
     let hook = signing(credentials).or_else(|| served.options.tls.is_some().then(nameless));
-    let options = ClientOptions { hook, ..served.options.clone() };
     let visitor =
         account.as_ref().map_or(QuotaOwner::at(ip), |it| QuotaOwner::User((&*it.user).into()));
+    let options = counted_for(visitor.clone(), ClientOptions { hook, ..served.options.clone() });
     let console = Console { watches: served.watches.clone(), options, account };
     // The work keeps its place even if the visitor hangs up.
     let done = tokio::task::spawn_blocking(move || {
