@@ -127,6 +127,23 @@ impl Drop for LastingCall {
     }
 }
 
+/// Whether a proxy takes this broker for the master, although it has started as a slave.
+#[inline]
+pub(super) fn is_misdirected(broker: &Broker, request: &Command) -> bool {
+    forwarded::is_forwarded(request)
+        && broker.role.is_slave()
+        && !broker.role.forwards_to_master()
+        && !broker.role.takes_over()
+}
+
+/// Makes the sender of a [misdirected](is_misdirected) request look for the master.
+pub(super) fn mark_if_refused(mut answer: Command) -> Command {
+    if super::refusals::is_refusal(&answer) {
+        answer.fields.set(NOT_ACCEPTED_FIELD, "true");
+    }
+    answer
+}
+
 /// Forwards a request to the master.
 pub(super) fn serve(call: &RequestContext<'_>, request: Command) -> ServiceOutcome {
     // A RocketMQ master forwards nothing, so a takeover makes no circle.
@@ -268,6 +285,17 @@ mod tests {
     use crate::request::pop_tests;
     use crate::test_group::TestGroup;
     use crate::test_peer::TestPeer;
+
+    #[test]
+    fn a_slave_tells_a_proxy_to_look_for_the_master() {
+        let slave = crate::test_broker::TestBroker::with("brokerRole=SLAVE\nbrokerId=1");
+        let send = Command::request(&slave.message("T", 0, "")).with_body("x");
+        for request in [send, Command::request(&pop_tests::request(1))] {
+            let proxied = forwarded::mark(request.clone(), ([10, 0, 0, 1], 1).into());
+            let is_marked = |it| slave.call(it).fields.get(NOT_ACCEPTED_FIELD).is_some();
+            assert_eq!([request, proxied].map(is_marked), [false, true]);
+        }
+    }
 
     #[test]
     fn the_polls_of_one_user_leave_room_on_the_connection_to_the_master() {

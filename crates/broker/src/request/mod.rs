@@ -106,7 +106,11 @@ impl Service for Broker {
         self.clock.set(now);
         forward::check_remark(&self, &**peer, &mut request);
         let (names, is_send) = (RequestNames::of(&self, &request), is_send(&request));
-        let outcome = names.watch(&self, &**peer, serve(&self, peer, request, now));
+        let is_misdirected = forward::is_misdirected(&self, &request);
+        let mut outcome = names.watch(&self, &**peer, serve(&self, peer, request, now));
+        if is_misdirected {
+            outcome = outcome.map(forward::mark_if_refused);
+        }
         if !is_send {
             return outcome;
         }

@@ -32,7 +32,7 @@ pub(super) struct RequestNames {
 
 /// Whether the answer is an error, and not one of the usual answers without a message.
 #[inline]
-fn is_refusal(answer: &Command) -> bool {
+pub(super) fn is_refusal(answer: &Command) -> bool {
     use ResponseCode::*;
     answer.code != Success as i32
         && match ResponseCode::from_i32(answer.code) {
