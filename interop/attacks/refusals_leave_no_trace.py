@@ -31,7 +31,7 @@ with Server(auth=True, haListenPort=HA) as s:
     def proxy_refusal_is_shown():
         # The proxy refuses a message without a body, so no broker sees this send.
         Grpc(PROXY, user=ann).call("SendMessage", field(1, field(1, name("T")) + field(3, field(3, "id"))))
-        return "at the proxy" in tool("topic", "why", "T")
+        return f"proxy 127.0.0.1:{PROXY}" in tool("topic", "why", "T")
 
     seen = {words: bool(until(lambda: is_audited(words))) for words in
             ("TLS handshake", "the port for replication", "the proxy at")}

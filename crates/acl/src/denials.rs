@@ -108,6 +108,27 @@ impl DenialCounts {
         }
     }
 
+    /// Takes over the entries that the proxy at `proxy` has made. That proxy has given each client its share.
+    pub fn audit_for_proxy(&self, proxy: IpAddr, entries: Vec<AuditEntry>) {
+        let audited = &mut *lock(&self.audited);
+        for AuditEntry { time, address, action, new, .. } in entries {
+            if !audited.has_room() {
+                audited.left_out += 1;
+                continue;
+            }
+            let [address, action, new] = [address, action, new].map(|it| names::shown(&it));
+            let target = format!("connection to the proxy at {proxy}");
+            audited.unsaved.push(AuditEntry {
+                time,
+                address,
+                action,
+                target,
+                new,
+                ..<_>::default()
+            });
+        }
+    }
+
     /// Whether [`take_audited`](Self::take_audited) would return an entry of a new refusal.
     pub fn has_audited(&self) -> bool {
         !lock(&self.audited).unsaved.is_empty()

@@ -122,7 +122,14 @@ impl AuditLog {
 }
 
 fn escape(entry: &mut AuditEntry) {
-    for text in [&mut entry.user, &mut entry.target, &mut entry.old, &mut entry.new] {
+    for text in [
+        &mut entry.user,
+        &mut entry.address,
+        &mut entry.action,
+        &mut entry.target,
+        &mut entry.old,
+        &mut entry.new,
+    ] {
         *text = escaped(text);
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Mutex;
 
-use skua_protocol::body::{ProxyAccess, ProxyReport};
+use skua_protocol::body::{AuditEntry, ProxyAccess, ProxyReport};
 use skua_protocol::refusals::Refusal;
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, json, names};
@@ -28,14 +28,14 @@ struct KeptReport {
 
 impl ProxyReports {
     /// Replaces the report of the proxy at `from`, if all reports then fit into `bytes_max`. Returns
-    /// its refusals that have happened since the last report. `now` is monotonic, as in the other methods.
+    /// its entries for the audit log. `now` is monotonic, as in the other methods.
     pub(crate) fn put(
         &self,
         from: IpAddr,
         body: &[u8],
         bytes_max: usize,
         now: Millis,
-    ) -> Result<Vec<Refusal>, RequestError> {
+    ) -> Result<Vec<AuditEntry>, RequestError> {
         let no_room = |bytes: usize| {
             RequestError::Other(format!(
                 "the reports of proxies would need {bytes} bytes, and this broker has {bytes_max} for them"
@@ -44,7 +44,7 @@ impl ProxyReports {
         if body.len() > bytes_max {
             return Err(no_room(body.len()));
         }
-        let ProxyReport { access, name, port, refusals } = json::from_slice(body)?;
+        let ProxyReport { access, audited, name, port, refusals } = json::from_slice(body)?;
         // A proxy has no users and no keys, so it sends none of the other lists.
         let access = access.of_proxy();
         let bytes = body.len() + ITEM_BYTES * (1 + refusals.capacity() + access.uses.capacity());
@@ -55,19 +55,18 @@ impl ProxyReports {
         if total > bytes_max {
             return Err(no_room(total));
         }
-        let new = refusals.iter().filter(|it| it.last_millis <= ProxyReport::INTERVAL_MS);
-        let new = new.cloned().collect();
-        let report = ProxyReport { access, name: key.1.clone(), port, refusals };
+        let report =
+            ProxyReport { access, audited: Vec::new(), name: key.1.clone(), port, refusals };
         all.insert(key, KeptReport { report, bytes, received: now });
-        Ok(new)
+        Ok(audited)
     }
 
-    /// The refusals of all proxies. Each remark names its proxy.
+    /// The refusals of all proxies.
     pub(crate) fn refusals(&self, now: Millis) -> Vec<Refusal> {
         let all = self.map(now, |address, report, age_ms| {
             Vec::from_iter(report.refusals.iter().map(|it| Refusal {
                 last_millis: it.last_millis.saturating_add(age_ms),
-                remark: format!("{} (at the proxy {address})", it.remark),
+                proxy: Some(address.to_string()),
                 ..it.clone()
             }))
         });
@@ -93,18 +92,17 @@ impl ProxyReports {
 mod tests {
     use super::*;
 
-    fn put(reports: &ProxyReports, port: u16, ms: i64) -> Result<usize, RequestError> {
+    fn put(reports: &ProxyReports, port: u16, ms: i64) -> Result<(), RequestError> {
         let refusals = [0, 60_000].map(|last_millis| Refusal { last_millis, ..<_>::default() });
         let report = ProxyReport { port, refusals: refusals.into(), ..<_>::default() };
-        let new = reports.put([10, 0, 0, 1].into(), &json::to_vec(&report), 16 << 10, Millis(ms));
-        new.map(|it| it.len())
+        reports.put([10, 0, 0, 1].into(), &json::to_vec(&report), 16 << 10, Millis(ms)).map(drop)
     }
 
     #[test]
     fn a_report_replaces_the_last_one_and_ends_with_its_proxy() {
         let reports = ProxyReports::default();
         for ms in [0, 5000] {
-            assert_eq!(put(&reports, 8081, ms).ok(), Some(1), "only one refusal is new");
+            put(&reports, 8081, ms).expect("there is room");
         }
         let ages = reports.refusals(Millis(6000)).into_iter().map(|it| it.last_millis);
         assert!(ages.eq([1000, 61_000]));

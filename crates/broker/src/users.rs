@@ -57,7 +57,7 @@ pub enum UsersError {
     #[error(
         "config/{USERS_FILE} has users from the time without access control, when everybody could create \
          or change them. With accessControlReportOnly=true, a super user among them could take the \
-         cluster over. Remove that file, and create the users again \
+         cluster over. Remove that file and {USERS_FILE}.bak, and create the users again \
          later. If access control has always been on, start once without accessControlReportOnly"
     )]
     Unprotected,
@@ -492,7 +492,8 @@ mod tests {
         let files = memory_files();
         let add = |it: &AclTable| Ok(it.clone().with_user(User::new("eve", "x", UserType::Super)));
         open(&files, &config(false, false)).expect("right").change(add).expect("memory");
-        assert!(matches!(open(&files, &config(true, true)), Err(UsersError::Unprotected)));
+        let refusal = open(&files, &config(true, true)).err().expect("a refusal").to_string();
+        assert!(refusal.contains("auth.json.bak"), "the start would fall back to that file");
         open(&files, &config(true, false)).expect("as in RocketMQ").export().expect("memory");
         assert!(open(&files, &config(true, true)).is_ok());
 

@@ -211,7 +211,7 @@ impl MemoryBudget {
         self.part(4 * KIB, 16 * KIB, 1 << 30)
     }
 
-    /// The reports that a broker keeps for proxies. One needs at most about 600 KiB.
+    /// The reports that a broker keeps for proxies. One needs at most about 400 KiB.
     pub fn proxy_reports(self) -> usize {
         self.part(64, 2 * MIB, 16 * MIB)
     }

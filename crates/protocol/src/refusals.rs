@@ -191,6 +191,9 @@ pub struct Refusal {
     /// The time since the last refusal.
     pub last_millis: i64,
     pub operation: ClientOperation,
+    /// The address of the proxy that has refused, if it is not the server that tells this.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub proxy: Option<String>,
     /// The words of the last answer.
     pub remark: String,
     pub state: RefusalState,

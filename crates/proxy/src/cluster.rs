@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use skua_acl::{Credentials, forwarded};
+use skua_acl::{Credentials, DenialCounts, forwarded};
 use skua_broker::NOT_ACCEPTED_FIELD;
 use skua_grpc::{
     BROKER_NAME_FIELD, BrokerBackend, BrokerQueues, DENIED_FIELD, Destination, RequiredTopicInfo,
@@ -19,7 +19,7 @@ use skua_grpc::{
 };
 use skua_node::runtime::{ProxiedOptions, RpcClient, RpcOptions};
 use skua_node::{NameServers, Runtime};
-use skua_protocol::body::{PERM_READ, PERM_WRITE, RouteData, TopicConfig};
+use skua_protocol::body::{AuditEntry, PERM_READ, PERM_WRITE, RouteData, TopicConfig};
 use skua_protocol::header::ExtFields;
 use skua_protocol::names::AUTO_CREATE_TOPIC;
 use skua_protocol::quota::{FairQuota, QuotaOwner, QuotaPermit};
@@ -87,6 +87,7 @@ struct ClusterState {
     /// The broker whose turn it is to store a message.
     turn: AtomicUsize,
     refusals: RefusalLog,
+    denials: DenialCounts,
 }
 
 impl ClusterBackend {
@@ -125,6 +126,7 @@ impl ClusterBackend {
             to_brokers,
             turn: AtomicUsize::new(0),
             refusals: RefusalLog::default(),
+            denials: DenialCounts::default(),
         }))
     }
 
@@ -143,6 +145,11 @@ impl ClusterBackend {
 
     pub(crate) fn recent_refusals(&self) -> Vec<Refusal> {
         self.0.refusals.recent(LASTING_MS, self.runtime().monotonic())
+    }
+
+    /// The new entries for an audit log.
+    pub(crate) fn take_audited(&self) -> Vec<AuditEntry> {
+        self.0.denials.take_audited(self.runtime().now())
     }
 
     /// Keeps the list of brokers up to date, and tells why there is none.
@@ -494,6 +501,8 @@ impl BrokerBackend for ClusterBackend {
     }
 
     fn record_refusal(&self, request: RefusedRequest<'_>) {
+        let RefusedRequest { client, code, remark, .. } = request;
+        self.0.denials.audit_connection(client, code, remark, self.runtime().now());
         self.0.refusals.record(request, self.runtime().monotonic());
     }
 

@@ -89,7 +89,7 @@ impl Proxy {
             access: AccessReport { access_control: mode.to_owned(), ..AccessReport::default() },
             name: config.proxy_name.clone(),
             port: port.addr().port(),
-            refusals: Vec::new(),
+            ..ProxyReport::default()
         };
         let reporting = report::run(node.cluster.clone(), own);
         Ok(Self { _reporting: node.cluster.runtime().spawn(reporting), node, port })

@@ -35,11 +35,16 @@ pub(super) async fn run(tool: &CliContext, args: &AuditLogArgs) -> Result<(), Ad
     });
     let mut all: Vec<_> = client::all(asked).await.into_iter().flatten().collect();
     let controllers = tool.controllers_of(&brokers).await;
-    let name_servers = tool.cluster.name_servers()?.iter().map(|at| ("name server", at));
-    for (kind, addr) in name_servers.chain(controllers.iter().map(|at| ("controller", at))) {
+    for addr in tool.cluster.name_servers()?.iter().chain(&controllers) {
         let found = match changes::entries(&tool.cluster, addr, count, args.refused).await {
+            Err(failure) if failure.is_denied() && controllers.contains(addr) => {
+                eprintln!(
+                    "The controller {addr} answers only the user in its initAuthenticationUser."
+                );
+                continue;
+            }
             Err(failure) if failure.is_denied() => {
-                eprintln!("Only a super user can read the audit log of the {kind} {addr}.");
+                eprintln!("Only a super user can read the audit log of the name server {addr}.");
                 continue;
             }
             found => tool.or_gap(found).flatten(),

@@ -54,14 +54,11 @@ pub(super) async fn run(tool: &CliContext, args: &SecurityArgs) -> Result<(), Ad
     let servers =
         name_servers.chain(controllers.iter().map(|at| ("controller", at))).chain(members);
     let asked = servers.map(async |(name, addr)| {
-        let report = access::report(&tool.cluster, addr).await.map_err(|failure| {
-            if !(failure.is_denied() && controllers.contains(addr)) {
-                return failure;
-            }
-            AdminError::other(format!(
-                "the controller {addr} answers only the administrator in its initAuthenticationUser"
-            ))
-        });
+        let report = access::report(&tool.cluster, addr).await;
+        if controllers.contains(addr) && report.as_ref().is_err_and(AdminError::is_denied) {
+            eprintln!("The controller {addr} answers only the user in its initAuthenticationUser.");
+            return None;
+        }
         Some((name.to_owned(), addr.clone(), tool.or_gap(report)?))
     });
     let mut all = Vec::from_iter(client::all(asked).await.into_iter().flatten());

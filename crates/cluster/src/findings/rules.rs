@@ -505,6 +505,15 @@ impl<'a> HealthRules<'a> {
             let server = (SubjectKind::Broker, &*broker.key.name);
             answer.refusals.iter().flatten().map(move |it| (server, Some(&broker.key.cluster), it))
         });
+        // A proxy also notes the refusals that it only passes on.
+        fn words(it: &Refusal) -> (Option<&String>, &str) {
+            (it.group.as_ref().or(it.topic.as_ref()), &it.remark)
+        }
+        let all = || snapshot.answers().flat_map(|(_, answer)| answer.refusals.iter().flatten());
+        let own = BTreeSet::from_iter(all().filter(|it| it.proxy.is_none()).map(words));
+        let of_brokers = of_brokers.filter(|(.., it)| {
+            it.proxy.is_none() || words(it).0.is_none() || !own.contains(&words(it))
+        });
         let of_name_servers = self.registries().into_iter().flat_map(|(addr, registry)| {
             registry.refusals.iter().map(move |it| ((SubjectKind::NameServer, addr), None, it))
         });
@@ -564,7 +573,9 @@ impl<'a> HealthRules<'a> {
             });
             let is_searched = lacks_route && searches.next().is_some();
             let similar = is_searched.then(|| similar(name, &snapshot.topics)).flatten();
-            let servers = all.iter().filter(|_| !lacks_route).map(|((server, _), _)| server);
+            let servers = all.iter().filter(|_| !lacks_route).map(|((server, _), it)| {
+                it.proxy.as_ref().map_or_else(|| (*server).to_owned(), |at| format!("proxy {at}"))
+            });
             let servers = TemplateValue::names(BTreeSet::from_iter(servers));
             let is_unavailable = [
                 ResponseCode::ServiceNotAvailable,

@@ -835,6 +835,10 @@ fn any_lasting_refusal_is_one_finding_in_the_words_of_the_broker() {
     assert!(
         finding.concerns(SubjectKind::Topic, "Orders") && finding.concerns(SubjectKind::Group, "G")
     );
+    let of_proxy = Refusal { proxy: Some("10.0.0.9:8081".into()), ..of_group("G", "GRPC_CODE") };
+    assert!(one(&with(vec![of_proxy.clone()])).what().contains("proxy 10.0.0.9:8081"));
+    let passed_on = one(&with(vec![of_proxy, of_group("G", "NEW_CODE")]));
+    assert!(passed_on.related.is_empty() && passed_on.what().contains("NEW_CODE"));
     let cure = |name| one(&with(vec![of_group(name, "SUBSCRIPTION_GROUP_NOT_EXIST")])).cure();
     assert!(cure("G").is_some_and(|it| it.starts_with("skua group create G --if-not-exists")));
     assert_eq!(cure("$(reboot)"), None);

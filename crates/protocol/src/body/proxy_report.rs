@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
+use super::AuditEntry;
 use crate::refusals::Refusal;
 use crate::tolerated::AccessReport;
 
@@ -12,6 +13,8 @@ use crate::tolerated::AccessReport;
 #[serde(rename_all = "camelCase", default)]
 pub struct ProxyReport {
     pub access: AccessReport,
+    /// The new entries for the audit log of the broker.
+    pub audited: Vec<AuditEntry>,
     /// The value of `proxyName`.
     pub name: String,
     /// The port for clients.
@@ -22,8 +25,10 @@ pub struct ProxyReport {
 impl ProxyReport {
     /// The time between two reports.
     pub const INTERVAL_MS: i64 = 5000;
-    /// The most refusals in a report, and the most tolerated uses.
+    /// The most items in each list of a report.
     pub const ITEMS_MAX: usize = 256;
+    /// The most bytes of its JSON.
+    pub const LEN_MAX: usize = 256 << 10;
 }
 
 /// The last [`AccessReport`] of a proxy, as a broker passes it on.

@@ -68,8 +68,7 @@ impl NamesrvAudit {
         let is_routine = if is_other_user {
             matches!(code, RequestCode::QueryDataVersion | RequestCode::BrokerHeartbeat)
         } else {
-            // Only a tool names the winner of an election.
-            code.is_from_brokers() && field("designateElect") != "true" || is_of_brokers
+            code.is_from_brokers() || is_of_brokers
         };
         if code.effect() == RequestEffect::Reads || is_routine {
             return None;
