@@ -164,6 +164,12 @@ impl<'a> TableEntry<'a> {
     }
 }
 
+/// One record can have a longest topic, mapping, group, list of forbidden topics and user, and must fit
+/// into a file. A tiny file still takes usual entries.
+fn entry_len_max(file_size: u64) -> u64 {
+    (file_size / 8).max(16 << 10).min(file_size / 2).min(ENTRY_LEN_MAX)
+}
+
 /// The least disk space of a topic with so many queues.
 fn disk_space_of(queues: u64) -> u64 {
     (1 + 2 * queues) * DISK_BLOCK_BYTES
@@ -483,7 +489,7 @@ impl<'a> TableWriter<'a> {
         else {
             return Ok(());
         };
-        let len_max = ENTRY_LEN_MAX.min(store.commit_log_file_size() / 2);
+        let len_max = entry_len_max(store.commit_log_file_size());
         let (limit, scarce) = tables.quota.limit(first.table, store);
         let (is_super, disk_limit) = (self.is_super(), queue_files_limit(store));
         let charges = &mut *lock(&tables.quota.charges);

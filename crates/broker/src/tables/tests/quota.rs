@@ -342,3 +342,33 @@ fn a_request_mode_ends_with_its_topic_and_its_group() {
         assert_eq!(modes, [is_kept; 2]);
     }
 }
+
+#[test]
+fn the_longest_entries_of_all_tables_fit_into_one_record() {
+    let test = TestBroker::new();
+    let mapping = |queues: usize| {
+        let items =
+            (0..queues).map(|id| (id.to_string(), json!([{"bname": test.broker.identity.name}])));
+        let body = json!({"topic": "M", "bname": test.broker.identity.name, "hostedQueues": serde_json::Map::from_iter(items)});
+        let mut request = with_body(RequestCode::UpdateAndCreateStaticTopic, &body);
+        request.fields = make_topic("M", 1).fields;
+        request.fields.set("force", "true");
+        test.call(request).code == 0
+    };
+    let forbids = |nth: &usize| {
+        let (group, topic) = ("G".into(), format!("{nth:0127}").into());
+        test.request(&UpdateAndGetGroupForbidden { group, topic, readable: Some(false) }).code == 0
+    };
+    let data = json!([{"topic": "M", "expression": "x".repeat(30_000)}]);
+    let group = json!({"groupName": "G", "subscriptionDataSet": data});
+    assert_eq!(test.call(with_body(RequestCode::UpdateAndCreateSubscriptionGroup, &group)).code, 0);
+    assert!((0..4096).step_by(32).rev().any(mapping) && (0..).take_while(forbids).count() > 100);
+
+    let tables = &test.broker.tables;
+    tables.entry_names().into_iter().for_each(|entry| tables.note_entry(entry));
+    while tables.has_changes() {
+        // The other half is for a topic, a user and the short entries.
+        let len = json::to_vec(&tables.take_changes(0, 0)).len() as u64;
+        assert!(len <= test.store.commit_log_file_size() / 2, "{len}");
+    }
+}

@@ -154,11 +154,6 @@ fn a_stranger_gets_only_what_the_threat_model_says() {
         "mqadmin updateControllerConfig -a {controller} -k notifyBrokerRoleChanged -v true"
     );
     assert!(as_admin(&cluster).args(change.split(' ')).status().expect("it runs").success());
-    for addr in [namesrv, broker, &controller, &proxy.addr] {
-        let mut socket = TcpStream::connect(addr).expect("a connection");
-        socket.write_all(b"\x16\x03\x01\x00\x04none").expect("sent");
-        let _ = socket.read_to_end(&mut Vec::new());
-    }
     let audit = |options: &str| {
         let output = as_admin(&cluster)
             .args(["changes", "--json", "-l", "999"])
@@ -185,12 +180,20 @@ fn a_stranger_gets_only_what_the_threat_model_says() {
     for refusal in [
         format!("{namesrv},,refuse,PUT_KV_CONFIG"),
         format!("{namesrv},guess,refuse,GET_ROUTEINFO_BY_TOPIC"),
-        format!("{namesrv},,refuse,connection"),
         format!("{controller},,refuse,CONTROLLER_ELECT_MASTER"),
-        format!("{controller},,refuse,connection"),
         "broker-a,,refuse,SEND_MESSAGE".into(),
     ] {
         wait_for("--refused", refusal);
+    }
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    // The requests above have used up the share of this address for a minute.
+    for addr in [namesrv, &controller] {
+        let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
+        socket.bind(([127, 0, 0, 2], 0).into()).expect("a loopback address");
+        let stream = runtime.block_on(socket.connect(addr.parse().expect("an address")));
+        let mut stream = stream.and_then(|it| it.into_std()).expect("a connection");
+        stream.write_all(b"\x16\x03\x01\x00\x04none").expect("sent");
+        wait_for("--refused", format!("{addr},,refuse,connection"));
     }
     let security = as_admin(&cluster).args(["security", "--json"]).output().expect("it runs");
     let reports: Vec<Value> = serde_json::from_slice(&security.stdout).expect("a list");
