@@ -62,7 +62,7 @@ async fn send(cluster: &ClusterBackend, request: &Command) -> Result<(), Duratio
             }
             Ok(answer) => {
                 let why = answer.remark.as_deref();
-                tracing::warn!(%addr, why, "a broker refuses this proxy's report, so the tools may lack it");
+                skua_coverage::warn!(%addr, why, "a broker refuses this proxy's report, so the tools may lack it");
             }
             Err(_) => {}
         }
