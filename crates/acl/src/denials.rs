@@ -19,6 +19,8 @@ const DENIAL_LOGS_PER_SECOND: u64 = 5;
 /// a flood from one address hides no other.
 const AUDITED_CLIENTS_MAX: usize = 128;
 const AUDITED_PER_CLIENT_MAX: usize = 16;
+const AUDITED_PER_PROXY_MAX: usize = 256;
+const LEFT_OUT_ACTION: &str = "refuse further requests";
 
 /// Refusals since the start, and how many of them were not logged.
 #[derive(Debug, Default)]
@@ -53,9 +55,19 @@ impl AuditedRefusals {
         // The disk may be stalled.
         if self.left_out > 0 && self.has_room() {
             let new = format!("count={}", std::mem::take(&mut self.left_out));
-            let action = "refuse further requests".to_owned();
+            let action = LEFT_OUT_ACTION.to_owned();
             self.unsaved.push(AuditEntry { time: now.0, action, new, ..<_>::default() });
         }
+    }
+
+    /// Returns true if the refusal is new, and `client` has had fewer than `own_max`. Else counts it.
+    fn admit(&mut self, client: QuotaOwner, own_max: usize, texts: &[String; 3]) -> bool {
+        let has_place = self.seen.len() < AUDITED_CLIENTS_MAX;
+        let has_room =
+            self.has_room() && self.seen.get(&client).map_or(has_place, |own| own.len() < own_max);
+        let is_admitted = has_room && self.seen.entry(client).or_default().insert(texts.clone());
+        self.left_out += u64::from(!is_admitted);
+        is_admitted
     }
 
     fn has_room(&self) -> bool {
@@ -76,13 +88,7 @@ impl DenialCounts {
         let audited = &mut *lock(&self.audited);
         audited.begin_minute(now);
         let texts = [user.unwrap_or_default(), request, why].map(names::shown);
-        let client = QuotaOwner::at(from.ip());
-        let has_room = audited.has_room()
-            && audited.seen.get(&client).map_or(audited.seen.len() < AUDITED_CLIENTS_MAX, |own| {
-                own.len() < AUDITED_PER_CLIENT_MAX
-            });
-        if !has_room || !audited.seen.entry(client).or_default().insert(texts.clone()) {
-            audited.left_out += 1;
+        if !audited.admit(QuotaOwner::at(from.ip()), AUDITED_PER_CLIENT_MAX, &texts) {
             return;
         }
         let ([user, target, why], action) = (texts, "refuse".to_owned());
@@ -109,23 +115,25 @@ impl DenialCounts {
     }
 
     /// Takes over the entries that the proxy at `proxy` has made. That proxy has given each client its share.
-    pub fn audit_for_proxy(&self, proxy: IpAddr, entries: Vec<AuditEntry>) {
+    pub fn audit_for_proxy(&self, proxy: IpAddr, entries: Vec<AuditEntry>, now: Millis) {
         let audited = &mut *lock(&self.audited);
+        audited.begin_minute(now);
         for AuditEntry { time, address, action, new, .. } in entries {
-            if !audited.has_room() {
-                audited.left_out += 1;
-                continue;
+            let action =
+                if action == LEFT_OUT_ACTION { LEFT_OUT_ACTION } else { "refuse" }.to_owned();
+            let texts = [time.to_string(), address, new].map(|it| names::shown(&it));
+            if audited.admit(QuotaOwner::at(proxy), AUDITED_PER_PROXY_MAX, &texts) {
+                let ([_, address, new], time) = (texts, time.min(now.0));
+                let target = format!("connection to the proxy at {proxy}");
+                audited.unsaved.push(AuditEntry {
+                    time,
+                    address,
+                    action,
+                    target,
+                    new,
+                    ..<_>::default()
+                });
             }
-            let [address, action, new] = [address, action, new].map(|it| names::shown(&it));
-            let target = format!("connection to the proxy at {proxy}");
-            audited.unsaved.push(AuditEntry {
-                time,
-                address,
-                action,
-                target,
-                new,
-                ..<_>::default()
-            });
         }
     }
 
@@ -176,5 +184,9 @@ mod tests {
         let entries = denials.take_audited(Millis(0));
         assert_eq!((entries.len(), &*entries[16].user), (17, "ann"));
         assert_eq!(denials.take_audited(Millis(60_000))[0].new, "count=985");
+
+        let reported = (0..1000).map(|time| AuditEntry { time, ..<_>::default() });
+        denials.audit_for_proxy([10, 0, 0, 3].into(), reported.collect(), Millis(60_000));
+        assert_eq!(denials.take_audited(Millis(60_000)).len(), AUDITED_PER_PROXY_MAX);
     }
 }

@@ -96,7 +96,8 @@ pub use replication::{
     WriteKind,
 };
 pub use request::{
-    EPOCH_FIELD, GROUP_ORIGIN_FIELD, NOT_ACCEPTED_FIELD, has_replica_at, is_consuming, is_long_poll,
+    EPOCH_FIELD, GROUP_ORIGIN_FIELD, NOT_ACCEPTED_FIELD, REFUSED_BY_SLAVE_FIELD, has_replica_at,
+    is_consuming, is_long_poll,
 };
 pub use role::{Leadership, LogCompleteness, MasterAddresses, PromotionError, Role, TakeoverPhase};
 pub use runtime::{BrokerRuntime, RoleRequest, RpcError, ScheduledTaskKind, SlaveProgress};

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use skua_acl::{Credentials, DenialCounts, forwarded};
-use skua_broker::NOT_ACCEPTED_FIELD;
+use skua_broker::{NOT_ACCEPTED_FIELD, REFUSED_BY_SLAVE_FIELD};
 use skua_grpc::{
     BROKER_NAME_FIELD, BrokerBackend, BrokerQueues, DENIED_FIELD, Destination, RequiredTopicInfo,
     TopicRoute,
@@ -322,8 +322,14 @@ impl ClusterState {
                         refused = Some(told_by(refusal, name));
                         continue;
                     }
+                    // Without a master, the directory names a slave, and that slave's refusal is final.
+                    let is_former_master = |answer: &Command| {
+                        answer.fields.get(NOT_ACCEPTED_FIELD).is_some()
+                            || answer.fields.get(REFUSED_BY_SLAVE_FIELD).is_some()
+                                && self.directory.is_registered_master(addr)
+                    };
                     match answer {
-                        Ok(answer) if answer.fields.get(NOT_ACCEPTED_FIELD).is_some() => {
+                        Ok(answer) if is_former_master(&answer) => {
                             why = Some(format!("broker {name} has no master now"));
                         }
                         // Another broker may store the message.

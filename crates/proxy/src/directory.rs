@@ -171,6 +171,11 @@ impl BrokerDirectory {
         self.known().masters.get(broker).cloned().unwrap_or_default()
     }
 
+    /// Whether a name server has last listed this address as a master.
+    pub(crate) fn is_registered_master(&self, addr: &str) -> bool {
+        self.known().registered.contains(addr)
+    }
+
     /// Watches the addresses of masters.
     pub(crate) fn silent_brokers(&self) -> &FailureDetector {
         &self.silent_brokers
@@ -190,7 +195,7 @@ impl BrokerDirectory {
         }
         let masters = self.masters(broker);
         let is_master =
-            |it: &Arc<str>| self.member.get().is_some() || self.known().registered.contains(it);
+            |it: &Arc<str>| self.member.get().is_some() || self.is_registered_master(it);
         masters.iter().any(is_master) && masters.iter().all(|master| **master != *addr)
     }
 

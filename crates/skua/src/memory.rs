@@ -13,6 +13,7 @@ use bytes::Bytes;
 use skua_config::ServerConfig;
 use skua_protocol::memory::{MemoryBudget, limit_decoded_bodies, set_pressure_probe};
 use skua_protocol::quota::{FairQuota, QuotaOwner, keeping};
+use skua_protocol::sync::lock;
 use skua_remoting::pool::MemoryPools;
 
 const M_TRIM_THRESHOLD: c_int = -1;
@@ -51,6 +52,12 @@ struct PressureTimes {
     warned: Option<Instant>,
 }
 
+/// Returns true at most once in each interval.
+fn is_due(last: &mut Option<Instant>, interval: Duration) -> bool {
+    let is_due = last.is_none_or(|last| last.elapsed() >= interval);
+    is_due.then(|| *last = Some(Instant::now())).is_some()
+}
+
 impl PressureGauge {
     fn open() -> Self {
         let statm = File::open("/proc/self/statm").ok();
@@ -67,11 +74,6 @@ impl PressureGauge {
     }
 
     fn is_high(&self, budget: MemoryBudget, pools: &MemoryPools) -> bool {
-        let now = Instant::now();
-        let is_due = |last: &mut Option<Instant>, interval| {
-            let is_due = last.is_none_or(|last| now - last >= interval);
-            is_due.then(|| *last = Some(now)).is_some()
-        };
         if let Ok(mut last) = self.last.try_lock()
             && is_due(&mut last.measured, MEASUREMENT_TTL)
         {
@@ -130,15 +132,17 @@ impl MemoryLimits {
             pressure.private_bytes().unwrap_or(0) + reserved <= budget.critical()
         };
         if !fits() {
-            trim_allocator();
-            if !fits() {
-                return Err(format!(
-                    "it may need {} MiB, and too little is free of the console's {} MiB. Give the \
-                     console more memory, or use the command line",
-                    needed.div_ceil(1 << 20),
-                    budget.0 >> 20
-                ));
-            }
+            // The allocator may keep the memory of earlier answers.
+            let is_due = is_due(&mut lock(&pressure.last).trimmed, TRIM_INTERVAL);
+            is_due.then(trim_allocator);
+        }
+        if !fits() {
+            return Err(format!(
+                "it may need {} MiB, and too little is free of the console's {} MiB. Give the console \
+                 more memory, or use the command line",
+                needed.div_ceil(1 << 20),
+                budget.0 >> 20
+            ));
         }
         Ok(keeping(body, permit))
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use serde::Serialize;
+use skua_cluster::failure::AdminError;
 use skua_cluster::findings::catalogue::{FindingKind, SubjectKind};
 use skua_cluster::findings::{Finding, Severity};
 use skua_cluster::survey::{ClusterSnapshot, DeadLetters, QueryKind};
@@ -22,6 +23,8 @@ pub(crate) struct ClusterMetrics {
     pub groups: BTreeMap<String, GroupMetrics>,
     /// Brokers that are missing in the sums.
     pub without: Vec<String>,
+    /// Why the list of topics or of groups lacks the answer of a broker.
+    unread: BTreeMap<QueryKind, String>,
     pub history: TimeSeries<MetricsSample>,
     /// The counters of each topic and group at each broker, by a hash of these names.
     rates: HashMap<u64, CounterRate>,
@@ -133,6 +136,11 @@ fn key(name: impl Hash) -> u64 {
 }
 
 impl ClusterMetrics {
+    /// Fails if this list would look complete although it is not.
+    pub(crate) fn check_list(&self, list: QueryKind) -> Result<(), AdminError> {
+        self.unread.get(&list).map_or(Ok(()), |cause| Err(AdminError::other(cause)))
+    }
+
     pub(crate) fn after<'a>(
         last: &Self,
         snapshot: &ClusterSnapshot,
@@ -147,6 +155,8 @@ impl ClusterMetrics {
         let gaps = gaps.filter(|gap| matches!(gap.check, QueryKind::Groups | QueryKind::Topics));
         metrics.without = gaps.map(|gap| gap.source.key.name.clone()).collect();
         metrics.without.dedup();
+        let unread = snapshot.gaps.iter().filter(|gap| gap.is_unread);
+        metrics.unread = unread.map(|gap| (gap.check, gap.cause.clone())).collect();
         let mut rate = |names: (&str, &str, &str), count, time| {
             let key = key(names);
             metrics

@@ -27,6 +27,7 @@ use serde_json::Value;
 use skua_cluster::client::{ClusterClient, route};
 use skua_cluster::failure::AdminError;
 use skua_cluster::findings::why::Diagnosis;
+use skua_cluster::survey::QueryKind;
 use skua_protocol::Command;
 use skua_protocol::body::ClusterInfo;
 use skua_remoting::{ClientOptions, RpcHook};
@@ -139,8 +140,16 @@ impl Console {
                 }
                 "why" => Diagnosis::of_group(cluster, &asked.name).await?.json(),
                 "find" => lists::find(&*seen.await?, asked),
-                "topics" => lists::topics(&*seen.await?, asked),
-                "groups" => lists::groups(&*seen.await?, asked),
+                "topics" => {
+                    let seen = seen.await?;
+                    seen.metrics.check_list(QueryKind::Topics)?;
+                    lists::topics(&seen, asked)
+                }
+                "groups" => {
+                    let seen = seen.await?;
+                    seen.metrics.check_list(QueryKind::Groups)?;
+                    lists::groups(&seen, asked)
+                }
                 "topic" => topics::show(cluster, &*seen.await?, &asked.name).await?,
                 "producers" => messages::producers(cluster, &asked.topic).await?,
                 "group" => groups::show(cluster, &*seen.await?, &asked.name).await?,

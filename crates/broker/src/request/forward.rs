@@ -25,6 +25,8 @@ use crate::tables::{METADATA_POSITION_FIELD, REWIND_POSITION_FIELD};
 
 /// A field of an answer: the broker is not the master and has done nothing.
 pub const NOT_ACCEPTED_FIELD: &str = "notTaken";
+/// A field of a refusal: the broker has started as a slave, so its master may serve the request.
+pub const REFUSED_BY_SLAVE_FIELD: &str = "refusedBySlave";
 
 /// How long the broker looks for a master. Clients wait for 3 seconds by default.
 const MASTER_LOOKUP_TIMEOUT_MS: i64 = 2_500;
@@ -136,10 +138,10 @@ pub(super) fn is_misdirected(broker: &Broker, request: &Command) -> bool {
         && !broker.role.takes_over()
 }
 
-/// Makes the sender of a [misdirected](is_misdirected) request look for the master.
+/// Lets the sender of a [misdirected](is_misdirected) request see who has refused it.
 pub(super) fn mark_if_refused(mut answer: Command) -> Command {
     if super::refusals::is_refusal(&answer) {
-        answer.fields.set(NOT_ACCEPTED_FIELD, "true");
+        answer.fields.set(REFUSED_BY_SLAVE_FIELD, "true");
     }
     answer
 }
@@ -287,12 +289,12 @@ mod tests {
     use crate::test_peer::TestPeer;
 
     #[test]
-    fn a_slave_tells_a_proxy_to_look_for_the_master() {
+    fn a_slave_tells_a_proxy_that_it_is_no_master() {
         let slave = crate::test_broker::TestBroker::with("brokerRole=SLAVE\nbrokerId=1");
         let send = Command::request(&slave.message("T", 0, "")).with_body("x");
         for request in [send, Command::request(&pop_tests::request(1))] {
             let proxied = forwarded::mark(request.clone(), ([10, 0, 0, 1], 1).into());
-            let is_marked = |it| slave.call(it).fields.get(NOT_ACCEPTED_FIELD).is_some();
+            let is_marked = |it| slave.call(it).fields.get(REFUSED_BY_SLAVE_FIELD).is_some();
             assert_eq!([request, proxied].map(is_marked), [false, true]);
         }
     }

@@ -70,7 +70,7 @@ use context::{RequestContext, reply};
 use handler_spec::{HandlerSpec, Promise, QueueOperation, RateLimitClass, ServedBy};
 use refusals::RequestNames;
 
-pub use forward::{NOT_ACCEPTED_FIELD, has_replica_at};
+pub use forward::{NOT_ACCEPTED_FIELD, REFUSED_BY_SLAVE_FIELD, has_replica_at};
 pub use ha::{EPOCH_FIELD, GROUP_ORIGIN_FIELD};
 #[cfg(test)]
 pub(crate) use pop::tests as pop_tests;

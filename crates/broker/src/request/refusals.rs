@@ -205,7 +205,7 @@ pub(super) fn keep_report(call: &RequestContext<'_>, request: Command) -> Handle
     let (from, bytes_max) = (peer.remote_addr().ip(), broker.tables.quota.budget.proxy_reports());
     let new =
         broker.proxy_reports.put(from, &request.body, bytes_max, broker.clock.monotonic(now))?;
-    broker.authorizer.denials.audit_for_proxy(from, new);
+    broker.authorizer.denials.audit_for_proxy(from, new, now);
     broker.wake_to_save_refusals();
     Ok(Command::success())
 }

@@ -500,7 +500,7 @@ impl<'a> TableWriter<'a> {
             if old.is_none() && !entry.has_valid_name() {
                 return Err(TableQuotaError::Name(name()));
             }
-            if entry.len as u64 > len_max {
+            if entry.len as u64 > len_max && old.is_none_or(|old| entry.memory() > old.bytes) {
                 let len = entry.len;
                 return Err(TableQuotaError::TooLong { name: name(), len, limit: len_max });
             }

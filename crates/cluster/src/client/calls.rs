@@ -45,12 +45,15 @@ impl ClusterClient {
         addr: &str,
         name: &str,
     ) -> Result<Option<SubscriptionGroupConfig>, AdminError> {
+        let in_table = async || Ok(self.groups(addr).await?.subscription_group_table.remove(name));
+        // A broker makes the settings of a light group up.
+        if name.starts_with(skua_protocol::names::LMQ_PREFIX) {
+            return in_table().await;
+        }
         match self.broker_json::<GroupSummary>(addr, &GetSumsOfGroup { group: name.into() }).await {
             Ok(summary) => Ok(Some(summary.config())),
             Err(none) if none.is_code(ResponseCode::SubscriptionGroupNotExist) => Ok(None),
-            Err(AdminError::Refused { .. }) => {
-                Ok(self.groups(addr).await?.subscription_group_table.remove(name))
-            }
+            Err(AdminError::Refused { .. }) => in_table().await,
             Err(failure) => Err(failure),
         }
     }

@@ -316,8 +316,8 @@ impl ClusterClient {
             && command.body.len() > UNCHECKED_LEN_MAX
             && code != Some(RequestCode::GetBrokerConfig)
         {
-            let unread =
-                |why| AdminError::other(format!("an answer of {addr} was not read: {why}"));
+            let request = code.map_or("UNKNOWN", RequestCode::name);
+            let unread = |cause| AdminError::Unreadable { addr: addr.to_owned(), request, cause };
             command.body = check(command.body).map_err(unread)?;
         }
         if server == Some(ServerKind::NameServer) {

@@ -733,6 +733,7 @@ fn a_topic_that_a_broker_lacks_is_told() {
     assert_eq!(with(|it| it.order = true), [(Severity::Note, false)], "the cure breaks the order");
     let source = Arc::new(SourceBroker { key: key("b", 0), addr: "10.0.0.3:10911".into() });
     snapshot.gaps.push(FailedQuery {
+        is_unread: false,
         source,
         check: QueryKind::Topics,
         cause: "no".into(),
@@ -1094,6 +1095,7 @@ fn the_unknown_is_never_called_good() {
     let mut snapshot = healthy();
     assert_eq!(verdict(&found(&snapshot), Language::English), "no problems, no notes");
     snapshot.gaps.push(FailedQuery {
+        is_unread: false,
         source: source(),
         check: QueryKind::Users,
         cause: "no".into(),

@@ -111,10 +111,11 @@ impl<'a> BrokerQuery<'a> {
     pub(crate) fn or_gap<T>(&self, check: QueryKind, result: Result<T, AdminError>) -> Option<T> {
         let note = |failure: AdminError| {
             let is_silent = matches!(failure, AdminError::Call { .. });
+            let is_unread = matches!(failure, AdminError::Unreadable { .. });
             let mut gaps = self.gaps.borrow_mut();
-            if is_silent || !gaps.contains_key(&check) {
+            if is_silent || is_unread || !gaps.contains_key(&check) {
                 let (source, cause) = (self.source.clone(), failure.plain());
-                gaps.insert(check, FailedQuery { source, check, cause, is_silent });
+                gaps.insert(check, FailedQuery { source, check, cause, is_silent, is_unread });
             }
         };
         result.map_err(note).ok()

@@ -136,6 +136,8 @@ pub struct FailedQuery {
     pub cause: String,
     /// The broker has not refused; it has not answered at all.
     pub is_silent: bool,
+    /// The broker has answered, but the tool could not read that.
+    pub is_unread: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

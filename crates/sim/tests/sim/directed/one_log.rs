@@ -303,8 +303,8 @@ fn a_snapshot_of_large_entries_may_be_longer_than_a_file() {
     scenario(|sim| {
         let leader = sim.raft_group(1, ACCOUNTS).leader();
         let rule = |n| json!({ "resource": format!("Topic:t{n}"), "actions": ["Pub"], "decision": "Allow" });
-        let rules: Vec<_> = (0..100).map(rule).collect();
-        for name in (0..40).map(|n| format!("user{n}")) {
+        let rules: Vec<_> = (0..60).map(rule).collect();
+        for name in (0..66).map(|n| format!("user{n}")) {
             leader.must(create_user(&name));
             let subject = format!("User:{name}");
             let acl = json!({ "subject": subject, "policies": [{ "entries": rules }] });
