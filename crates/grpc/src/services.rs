@@ -35,6 +35,11 @@ pub fn is_long_lived(path: &str) -> bool {
     path.ends_with("/Telemetry")
 }
 
+/// Whether the work for a request of this path grows only with its length.
+pub fn is_cheap(path: &str) -> bool {
+    path.ends_with("/SendMessage") || path.ends_with("/AckMessage")
+}
+
 /// Whether the answer to a request of this path may contain messages.
 pub fn delivers_messages(path: &str) -> bool {
     path.ends_with("/ReceiveMessage") || path.ends_with("/PullMessage")

@@ -3,8 +3,8 @@
 //! Each row has the number, Java's name, the program that serves the request, whether the request
 //! changes anything there, and the right that the sender needs. Access control, mqadmin's dry run
 //! and the table in `docs/reference/compatibility.md` use these rows. A row that lacks one of these values
-//! does not compile. `FromBrokers` at the end marks the requests that brokers send with their own
-//! account. That account may send no other requests.
+//! does not compile. A row may end with [flags](RequestFlag). Each of them lifts a limit, so a row without
+//! flags is on the safe side.
 //!
 //! If a request to a server of Skua has a JSON body, the type in [`crate::body`] follows the name
 //! in parentheses. The tests generate hostile requests from the types of header and body.
@@ -72,12 +72,18 @@ pub enum RequestEffect {
     Changes,
 }
 
-/// The mark at the end of a row.
+/// The optional values at the end of a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SenderKind {
+pub enum RequestFlag {
     /// Brokers send the request to each other or to name servers, with their own account. Proxies use it,
-    /// too.
+    /// too. That account may send no other requests.
     FromBrokers = 1,
+    /// The request is frequent and its answer is always short, so it does not wait for memory for that answer.
+    ShortAnswer = 2,
+    /// The work grows only with the length of the request, so it does not wait for a turn on a thread.
+    Cheap = 4,
+    /// The answer of a broker's read does not grow with its tables, so it does not use the threads for reports.
+    BoundedAnswer = 8,
 }
 
 /// Declares the table. Public only for the documentation tests above.
@@ -90,7 +96,7 @@ macro_rules! requests {
         $(
             $(#[$doc:meta])*
             $variant:ident $(($body:ident))? = $number:literal, $text:literal, $server:ident,
-                $effect:ident, $right:expr $(, $sender:ident)?;
+                $effect:ident, $right:expr $(, $flag:ident)*;
         )+
     ) => {
         $crate::codes! {
@@ -122,14 +128,11 @@ macro_rules! requests {
                 }
             }
 
-            /// True if brokers send the request with their own account
-            /// (`innerClientAuthenticationCredentials`). That account may send no other requests.
-            pub const fn is_from_brokers(self) -> bool {
-                match self {
-                    $(Self::$variant => {
-                        0 $(+ $crate::request_code::SenderKind::$sender as u8)? == 1
-                    })+
-                }
+            pub const fn has(self, flag: $crate::request_code::RequestFlag) -> bool {
+                let flags = match self {
+                    $(Self::$variant => 0 $(| $crate::request_code::RequestFlag::$flag as u8)*,)+
+                };
+                flags & flag as u8 != 0
             }
 
             /// The right that the sender needs.
@@ -180,17 +183,19 @@ requests! {
     pub enum RequestCode;
 
     /// Send one message, with long field names.
-    SendMessage = 10, "SEND_MESSAGE", Broker, Changes, Send("topic");
+    SendMessage = 10, "SEND_MESSAGE", Broker, Changes, Send("topic"), ShortAnswer, Cheap;
     /// Fetch messages of a queue, with long polling.
-    PullMessage = 11, "PULL_MESSAGE", Broker, Reads, Consume(&[Sub]), FromBrokers;
+    PullMessage = 11, "PULL_MESSAGE", Broker, Reads, Consume(&[Sub]), FromBrokers, BoundedAnswer;
     /// Find messages by key or unique id.
-    QueryMessage = 12, "QUERY_MESSAGE", Broker, Reads, On(&[Sub, Get], &[Topic("topic")]);
+    QueryMessage = 12, "QUERY_MESSAGE", Broker, Reads, On(&[Sub, Get], &[Topic("topic")]), BoundedAnswer;
     /// Number without a handler.
     QueryBrokerOffset = 13, "QUERY_BROKER_OFFSET", Nobody, Reads, Known;
     /// Committed offset of a consumer group in a queue.
-    QueryConsumerOffset = 14, "QUERY_CONSUMER_OFFSET", Broker, Reads, Consume(&[Sub, Get]), FromBrokers;
+    QueryConsumerOffset = 14, "QUERY_CONSUMER_OFFSET", Broker, Reads, Consume(&[Sub, Get]), FromBrokers,
+        BoundedAnswer;
     /// Commit a consumer group's offset.
-    UpdateConsumerOffset = 15, "UPDATE_CONSUMER_OFFSET", Broker, Changes, Consume(&[Sub, Update]), FromBrokers;
+    UpdateConsumerOffset = 15, "UPDATE_CONSUMER_OFFSET", Broker, Changes, Consume(&[Sub, Update]), FromBrokers,
+        ShortAnswer, Cheap;
     /// Create or change a topic.
     UpdateAndCreateTopic = 17, "UPDATE_AND_CREATE_TOPIC", Broker, Changes,
         On(&[Create], &[Topic("topic")]);
@@ -210,31 +215,33 @@ requests! {
     /// Number without a handler.
     TriggerDeleteFiles = 27, "TRIGGER_DELETE_FILES", Nobody, Reads, Known;
     /// The broker's counters and state as a key-value table.
-    GetBrokerRuntimeInfo = 28, "GET_BROKER_RUNTIME_INFO", Broker, Reads, Known, FromBrokers;
+    GetBrokerRuntimeInfo = 28, "GET_BROKER_RUNTIME_INFO", Broker, Reads, Known, FromBrokers, BoundedAnswer;
     /// Queue offset of the message stored at a time.
     SearchOffsetByTimestamp = 29, "SEARCH_OFFSET_BY_TIMESTAMP", Broker, Reads,
-        On(&[Get], &[Topic("topic")]), FromBrokers;
+        On(&[Get], &[Topic("topic")]), FromBrokers, BoundedAnswer;
     /// Queue offset after the last message.
-    GetMaxOffset = 30, "GET_MAX_OFFSET", Broker, Reads, On(&[Get], &[Topic("topic")]), FromBrokers;
+    GetMaxOffset = 30, "GET_MAX_OFFSET", Broker, Reads, On(&[Get], &[Topic("topic")]), FromBrokers,
+        BoundedAnswer;
     /// Queue offset of the first message that still exists.
-    GetMinOffset = 31, "GET_MIN_OFFSET", Broker, Reads, On(&[Get], &[Topic("topic")]), FromBrokers;
+    GetMinOffset = 31, "GET_MIN_OFFSET", Broker, Reads, On(&[Get], &[Topic("topic")]), FromBrokers,
+        BoundedAnswer;
     /// Store time of the first message that still exists.
     GetEarliestMsgStoreTime = 32, "GET_EARLIEST_MSG_STORETIME", Broker, Reads,
-        On(&[Get], &[Topic("topic")]), FromBrokers;
+        On(&[Get], &[Topic("topic")]), FromBrokers, BoundedAnswer;
     /// One message by its physical offset.
     ViewMessageById = 33, "VIEW_MESSAGE_BY_ID", Broker, Reads,
-        On(&[Get], &[Maybe(&Topic("topic"))]);
+        On(&[Get], &[Maybe(&Topic("topic"))]), BoundedAnswer;
     /// A client reports its groups and subscriptions.
-    HeartBeat(HeartbeatData) = 34, "HEART_BEAT", Broker, Changes, Body(Heartbeat);
+    HeartBeat(HeartbeatData) = 34, "HEART_BEAT", Broker, Changes, Body(Heartbeat), ShortAnswer;
     /// A client unregisters before it stops.
     UnregisterClient = 35, "UNREGISTER_CLIENT", Broker, Changes,
         On(&[Sub], &[Maybe(&Group("consumerGroup"))]);
     /// A consumer returns a message that it wants to get again later.
     ConsumerSendMsgBack = 36, "CONSUMER_SEND_MSG_BACK", Broker, Changes,
-        On(&[Sub], &[Group("group")]);
+        On(&[Sub], &[Group("group")]), ShortAnswer, Cheap;
     /// Commit or roll back a half message.
     EndTransaction = 37, "END_TRANSACTION", Broker, Changes,
-        On(&[Pub], &[Maybe(&Topic("topic"))]);
+        On(&[Pub], &[Maybe(&Topic("topic"))]), ShortAnswer, Cheap;
     /// Client ids of a consumer group.
     GetConsumerListByGroup = 38, "GET_CONSUMER_LIST_BY_GROUP", Broker, Reads,
         On(&[Sub, Get], &[Group("consumerGroup")]);
@@ -361,7 +368,7 @@ requests! {
     ConsumeMessageDirectly = 309, "CONSUME_MESSAGE_DIRECTLY", Broker, Changes,
         On(&[Sub], &[Group("consumerGroup"), Maybe(&Topic("topic"))]);
     /// Send one message, with one-letter field names.
-    SendMessageV2 = 310, "SEND_MESSAGE_V2", Broker, Changes, Send("b"), FromBrokers;
+    SendMessageV2 = 310, "SEND_MESSAGE_V2", Broker, Changes, Send("b"), FromBrokers, ShortAnswer, Cheap;
     /// Topics with the unit flag.
     GetUnitTopicList = 311, "GET_UNIT_TOPIC_LIST", NameServer, Reads, Known;
     /// Topics with the unit subscription flag.
@@ -383,7 +390,7 @@ requests! {
     /// Name server configuration as properties text.
     GetNamesrvConfig = 319, "GET_NAMESRV_CONFIG", NameServer, Reads, Cluster(&[Get]);
     /// Send several messages in one body.
-    SendBatchMessage = 320, "SEND_BATCH_MESSAGE", Broker, Changes, Send("b");
+    SendBatchMessage = 320, "SEND_BATCH_MESSAGE", Broker, Changes, Send("b"), ShortAnswer, Cheap;
     /// Entries of a consume queue.
     QueryConsumeQueue = 321, "QUERY_CONSUME_QUEUE", Broker, Reads,
         On(&[Get], &[Topic("topic"), Maybe(&Group("consumerGroup"))]);
@@ -394,9 +401,9 @@ requests! {
     ResumeCheckHalfMessage = 323, "RESUME_CHECK_HALF_MESSAGE", Broker, Changes,
         On(&[Update], &[Maybe(&Topic("topic"))]);
     /// Send a reply, with long field names.
-    SendReplyMessage = 324, "SEND_REPLY_MESSAGE", Broker, Changes, Reply("topic");
+    SendReplyMessage = 324, "SEND_REPLY_MESSAGE", Broker, Changes, Reply("topic"), ShortAnswer, Cheap;
     /// Send a reply, with one-letter field names.
-    SendReplyMessageV2 = 325, "SEND_REPLY_MESSAGE_V2", Broker, Changes, Reply("b");
+    SendReplyMessageV2 = 325, "SEND_REPLY_MESSAGE_V2", Broker, Changes, Reply("b"), ShortAnswer, Cheap;
     /// Broker forwards a reply to the client that waits for it.
     PushReplyMessageToClient = 326, "PUSH_REPLY_MESSAGE_TO_CLIENT", Client, Changes, Known;
     /// Restore the write permission of all topics of a broker.
@@ -412,10 +419,10 @@ requests! {
     QuerySubscriptionByConsumer = 345, "QUERY_SUBSCRIPTION_BY_CONSUMER", Broker, Reads,
         On(&[Get], &[Group("group"), Topic("topic")]);
     /// Configuration of one topic.
-    GetTopicConfig = 351, "GET_TOPIC_CONFIG", Broker, Reads, Route("topic");
+    GetTopicConfig = 351, "GET_TOPIC_CONFIG", Broker, Reads, Route("topic"), BoundedAnswer;
     /// Configuration of one subscription group.
     GetSubscriptionGroupConfig = 352, "GET_SUBSCRIPTIONGROUP_CONFIG", Broker, Reads,
-        On(&[Sub, Get], &[Group("group")]);
+        On(&[Sub, Get], &[Group("group")]), BoundedAnswer;
     /// Allow or forbid a group to read a topic.
     UpdateAndGetGroupForbidden = 353, "UPDATE_AND_GET_GROUP_FORBIDDEN", Broker, Changes,
         On(&[Update], &[Group("group"), Topic("topic")]);
@@ -426,7 +433,7 @@ requests! {
     ExportRocksDbConfigToJson = 355, "EXPORT_ROCKSDB_CONFIG_TO_JSON", Broker, Changes,
         Cluster(&[Get]);
     /// Fetch messages like code 11, for a lite pull consumer.
-    LitePullMessage = 361, "LITE_PULL_MESSAGE", Broker, Reads, Consume(&[Sub]), FromBrokers;
+    LitePullMessage = 361, "LITE_PULL_MESSAGE", Broker, Reads, Consume(&[Sub]), FromBrokers, BoundedAnswer;
     /// Cancel a delayed message that is not delivered yet.
     RecallMessage = 370, "RECALL_MESSAGE", Broker, Changes, On(&[Pub], &[Topic("topic")]);
     /// Queues that a client should read. The broker assigns them.
@@ -446,7 +453,7 @@ requests! {
     /// Stop a broker of a container.
     RemoveBroker = 903, "REMOVE_BROKER", Container, Changes, Known;
     /// A broker reports that it is alive.
-    BrokerHeartbeat = 904, "BROKER_HEARTBEAT", NameServer, Changes, Known, FromBrokers;
+    BrokerHeartbeat = 904, "BROKER_HEARTBEAT", NameServer, Changes, Known, FromBrokers, ShortAnswer, Cheap;
     /// The smallest broker id of a broker name changed.
     NotifyMinBrokerIdChange = 905, "NOTIFY_MIN_BROKER_ID_CHANGE", Broker, Changes, Cluster(&[Update]), FromBrokers;
     /// Master and slave exchange their HA state.
@@ -465,7 +472,8 @@ requests! {
     ControllerRegisterBroker = 1003, "CONTROLLER_REGISTER_BROKER", Controller, Changes,
         Cluster(&[Update]), FromBrokers;
     /// Master of a broker name.
-    ControllerGetReplicaInfo = 1004, "CONTROLLER_GET_REPLICA_INFO", Controller, Reads, Known, FromBrokers;
+    ControllerGetReplicaInfo = 1004, "CONTROLLER_GET_REPLICA_INFO", Controller, Reads, Known, FromBrokers,
+        ShortAnswer, Cheap;
     /// State of the controller group.
     ControllerGetMetadataInfo = 1005, "CONTROLLER_GET_METADATA_INFO", Controller, Reads, Known, FromBrokers;
     /// In-sync replicas of broker names.
@@ -541,19 +549,19 @@ requests! {
     PopMessage = 200050, "POP_MESSAGE", Broker, Changes,
         On(&[Sub], &[Group("consumerGroup"), Topic("topic")]);
     /// Acknowledge a popped message.
-    AckMessage = 200051, "ACK_MESSAGE", Broker, Changes, Acknowledge;
+    AckMessage = 200051, "ACK_MESSAGE", Broker, Changes, Acknowledge, ShortAnswer, Cheap;
     /// Read messages without popping them.
     PeekMessage = 200052, "PEEK_MESSAGE", Broker, Reads,
-        On(&[Sub], &[Group("consumerGroup"), Topic("topic")]);
+        On(&[Sub], &[Group("consumerGroup"), Topic("topic")]), BoundedAnswer;
     /// Change the time for which a popped message stays invisible.
     ChangeMessageInvisibleTime = 200053, "CHANGE_MESSAGE_INVISIBLETIME", Broker, Changes,
-        Acknowledge;
+        Acknowledge, ShortAnswer, Cheap;
     /// Wait until a queue has messages to pop.
     Notification = 200054, "NOTIFICATION", Broker, Reads,
-        On(&[Sub], &[Group("consumerGroup"), Topic("topic")]);
+        On(&[Sub], &[Group("consumerGroup"), Topic("topic")]), BoundedAnswer;
     /// Number of pop requests that wait.
     PollingInfo = 200055, "POLLING_INFO", Broker, Reads,
-        On(&[Get], &[Group("consumerGroup"), Topic("topic")]);
+        On(&[Get], &[Group("consumerGroup"), Topic("topic")]), BoundedAnswer;
     /// Copy pop state from RocksDB back to the store.
     PopRollback = 200056, "POP_ROLLBACK", Broker, Changes, Known;
     /// Pop messages of lite topics.
@@ -584,7 +592,7 @@ requests! {
         On(&[Update], &[Group("group")]);
     /// Acknowledge several popped messages.
     BatchAckMessage(BatchAckBody) = 200151, "BATCH_ACK_MESSAGE", Broker, Changes,
-        Body(Acknowledgements);
+        Body(Acknowledgements), ShortAnswer, Cheap;
     /// Skua only: tell the master to hand its role over to a slave.
     HandOver = 770001, "SKUA_HAND_OVER", Broker, Changes, Cluster(&[Update]);
     /// Skua only: tell a slave to take over its master's role.
@@ -594,7 +602,7 @@ requests! {
     /// Skua only: the queues of a master whose messages have all expired, for a new slave.
     GetEndedQueues = 770004, "SKUA_GET_ENDED_QUEUES", Broker, Reads, Cluster(&[Get]), FromBrokers;
     /// Skua only: a name server asks a broker who signed a request. Needs no account.
-    Vouch = 770005, "SKUA_VOUCH", Broker, Reads, Known;
+    Vouch = 770005, "SKUA_VOUCH", Broker, Reads, Known, BoundedAnswer;
     /// Skua only: the audit log. It shows users and rules, so it needs the right to read them.
     GetChanges = 770006, "SKUA_GET_CHANGES", Broker, Reads, Users(&[Get]);
     /// Skua only: a page of groups with their lags and clients.
@@ -603,9 +611,10 @@ requests! {
     GetTopicSums = 770008, "SKUA_GET_TOPIC_SUMS", Broker, Reads, Cluster(&[Get]);
     /// Skua only: bytes of the commit log, for a damaged copy. They hold all topics, so the sender
     /// needs the right with which it could give itself all other rights.
-    ReadLog = 770010, "SKUA_READ_LOG", Broker, Reads, Users(&[Update]), FromBrokers;
+    ReadLog = 770010, "SKUA_READ_LOG", Broker, Reads, Users(&[Update]), FromBrokers, BoundedAnswer;
     /// Skua only: bytes of the compacted file of a queue, for a replica that lacks its messages.
-    ReadCompactedFile = 770011, "SKUA_READ_COMPACTED_FILE", Broker, Reads, Users(&[Update]), FromBrokers;
+    ReadCompactedFile = 770011, "SKUA_READ_COMPACTED_FILE", Broker, Reads, Users(&[Update]), FromBrokers,
+        BoundedAnswer;
     /// Skua only: the messages that a slave has settled for its master. The slave stops acting.
     GetEscaped = 770020, "SKUA_GET_ESCAPED", Broker, Changes, Cluster(&[Update]), FromBrokers;
     /// Skua only: pass a reply, or a question about a transaction, to a producer of this replica.
@@ -624,7 +633,7 @@ requests! {
     ForgetBroker = 770044, "SKUA_FORGET_BROKER", NameServer, Changes, Known;
     /// Skua only: whether a receipt still holds its popped message.
     CheckReceipt = 770045, "SKUA_CHECK_RECEIPT", Broker, Reads,
-        Acknowledge;
+        Acknowledge, BoundedAnswer;
     /// Skua only: the requests of clients that a broker has refused lately.
     GetRefusals = 770046, "SKUA_GET_REFUSALS", Broker, Reads, Cluster(&[Get]);
     /// Skua only: give up the deletions that fail at a master.
@@ -638,6 +647,11 @@ requests! {
 }
 
 impl RequestCode {
+    /// True if brokers send the request with their own account (`innerClientAuthenticationCredentials`).
+    pub const fn is_from_brokers(self) -> bool {
+        self.has(RequestFlag::FromBrokers)
+    }
+
     /// True if the request only reads but needs the right to change users. Its answer holds secrets
     /// or all messages, so its signature must be bound to the request and to the server.
     pub fn needs_bound_signature(self) -> bool {

@@ -12,7 +12,7 @@ use anyhow::{Context, ensure};
 use http::request::Parts;
 use skua_grpc::proto::{Address, AddressScheme, Endpoints};
 use skua_grpc::{
-    CallMetrics, ConnectionAddrs, Endpoint, Reply, ServiceRouter, delivers_messages, is_long_lived,
+    CallMetrics, ConnectionAddrs, Endpoint, Reply, ServiceRouter, delivers_messages, is_cheap, is_long_lived,
     request_max,
 };
 use skua_protocol::memory::MemoryBudget;
@@ -146,9 +146,7 @@ impl GrpcServerState {
         }
         let path = head.uri.path();
         let (message_max, is_long_lived) = (request_max(path), is_long_lived(path));
-        let delivers_messages = delivers_messages(path);
-        // The work for these calls grows only with their length.
-        let is_cheap = path.ends_with("/SendMessage") || path.ends_with("/AckMessage");
+        let (delivers_messages, is_cheap) = (delivers_messages(path), is_cheap(path));
         let body = MeteredRequestBody::new(body, call.clone(), message_max, is_long_lived);
         let served = pin!(self.services.call(head, body, admitted));
         let answer = pin!(async {

@@ -21,6 +21,7 @@ use bytes::Buf;
 use skua_protocol::command::{Command, FLAG_RESPONSE, HeaderCodec};
 use skua_protocol::frame::{self, REQUEST_HEADER_LEN_MAX};
 use skua_protocol::pushes::Outbox;
+use skua_protocol::request_code::RequestFlag;
 use skua_protocol::service::{ConnectionId, Peer, ServiceOutcome};
 use skua_protocol::{Millis, RequestCode, ResponseCode};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
@@ -485,7 +486,7 @@ impl Connection {
     /// Returns a turn if this request must let other connections run first.
     fn worker_turn(&self, ticket: &ResponseContext, now: Instant) -> Option<WorkerTurn> {
         let (shared, owner) = (self.shared(), || self.link().holder());
-        if ticket.is_cheap() || !shared.is_server {
+        if ticket.has(RequestFlag::Cheap) || !shared.is_server {
             return None;
         }
         let must_wait = if self.tally.is_timed {
@@ -619,7 +620,7 @@ impl Connection {
     fn serve(&mut self, ticket: ResponseContext, request: Command, wall_now: Millis) {
         self.served_in_round = true;
         self.tally.requests += 1;
-        self.tally.is_timed |= !ticket.is_cheap();
+        self.tally.is_timed |= !ticket.has(RequestFlag::Cheap);
         if ticket.is_pop() && self.socket.has_peer_closed() {
             let why = "this pop takes no messages, because its client has closed the connection";
             return self.answer(&ticket, Command::error(ResponseCode::SystemError, why));

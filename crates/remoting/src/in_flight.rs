@@ -7,7 +7,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use skua_protocol::command::Command;
 use skua_protocol::quota::QuotaPermit;
-use skua_protocol::request_code::{RequestEffect, ServerKind};
+use skua_protocol::request_code::{RequestEffect, RequestFlag, ServerKind};
 use skua_protocol::service::{BoxFuture, ServiceOutcome};
 use skua_protocol::{RequestCode, ResponseCode};
 use tokio::sync::oneshot;
@@ -129,72 +129,23 @@ impl ResponseContext {
             .any(|pop| *pop as i32 == self.code)
     }
 
-    /// True for the reads of a broker whose answers may grow with its tables. That is the default, so the
-    /// list has the reads that are short, or that have a limit of bytes.
+    /// True for the reads of a broker whose answers may grow with its tables.
     pub(crate) fn is_report(&self) -> bool {
-        use RequestCode as Code;
         RequestCode::from_i32(self.code).is_some_and(|code| {
-            let is_bounded = matches!(
-                code,
-                Code::PullMessage
-                    | Code::LitePullMessage
-                    | Code::PeekMessage
-                    | Code::Notification
-                    | Code::PollingInfo
-                    | Code::CheckReceipt
-                    | Code::QueryConsumerOffset
-                    | Code::GetMaxOffset
-                    | Code::GetMinOffset
-                    | Code::SearchOffsetByTimestamp
-                    | Code::GetEarliestMsgStoreTime
-                    | Code::QueryMessage
-                    | Code::ViewMessageById
-                    | Code::GetTopicConfig
-                    | Code::GetSubscriptionGroupConfig
-                    | Code::GetBrokerRuntimeInfo
-                    | Code::ReadLog
-                    | Code::ReadCompactedFile
-                    | Code::Vouch
-            );
             code.server() == ServerKind::Broker
                 && code.effect() == RequestEffect::Reads
-                && !is_bounded
+                && !code.has(RequestFlag::BoundedAnswer)
         })
     }
 
     /// False for the requests without a long answer. They pass while others wait for memory, so
     /// consumers that read slowly do not delay producers, commits and elections.
     pub(crate) fn needs_turn(&self) -> bool {
-        !self.has_short_answer() && !self.one_way
+        !self.has(RequestFlag::ShortAnswer) && !self.one_way
     }
 
-    /// True if the work for the request grows only with its length. That of a heartbeat grows with its groups.
-    pub(crate) fn is_cheap(&self) -> bool {
-        self.has_short_answer() && self.code != RequestCode::HeartBeat as i32
-    }
-
-    /// True for the frequent requests whose answers are always short.
-    fn has_short_answer(&self) -> bool {
-        use RequestCode as Code;
-        matches!(
-            RequestCode::from_i32(self.code),
-            Some(
-                Code::SendMessage
-                    | Code::SendMessageV2
-                    | Code::SendBatchMessage
-                    | Code::SendReplyMessage
-                    | Code::SendReplyMessageV2
-                    | Code::EndTransaction
-                    | Code::ConsumerSendMsgBack
-                    | Code::UpdateConsumerOffset
-                    | Code::AckMessage
-                    | Code::BatchAckMessage
-                    | Code::ChangeMessageInvisibleTime
-                    | Code::HeartBeat
-                    | Code::BrokerHeartbeat
-                    | Code::ControllerGetReplicaInfo
-            )
-        )
+    pub(crate) fn has(&self, flag: RequestFlag) -> bool {
+        RequestCode::from_i32(self.code).is_some_and(|code| code.has(flag))
     }
 }
 
@@ -226,7 +177,7 @@ impl InFlightRequest {
 
     /// Clients often close their connection right after a one-way send or commit.
     fn outlives_connection(&self) -> bool {
-        self.ticket.as_ref().is_some_and(|it| it.one_way && it.has_short_answer())
+        self.ticket.as_ref().is_some_and(|it| it.one_way && it.has(RequestFlag::ShortAnswer))
     }
 }
 
