@@ -5,6 +5,7 @@ use std::io::Cursor;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -279,6 +280,11 @@ impl GrpcServerMetrics {
 
     pub fn connections(&self) -> usize {
         self.0.connections.count()
+    }
+
+    /// See [`WorkerTime::waits`].
+    pub fn worker_waits(&self) -> u64 {
+        self.0.worker_time.waits.load(Relaxed)
     }
 
     /// The number of calls that have not ended, and the bytes that are held for clients.

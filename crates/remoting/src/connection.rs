@@ -87,6 +87,8 @@ struct Connection {
     handshake_due: Option<Instant>,
     /// True if the socket has accepted bytes that it has not sent yet. TLS does that.
     unflushed: bool,
+    /// True if the client is gone and takes no answers. The one-way requests that have arrived are still served.
+    is_reset: bool,
     last_progress: Instant,
     /// Bytes of the unfinished frame read since `last_progress`.
     dripped: usize,
@@ -173,6 +175,7 @@ pub(crate) fn spawn(
         other_expected: shared.other_protocol.is_some(),
         handshake_due: None,
         unflushed: false,
+        is_reset: false,
         last_progress: Instant::now(),
         dripped: 0,
         calls_due: None,
@@ -278,7 +281,7 @@ impl Connection {
             self.drive_under_way(cx);
             let (was_full, are_left) =
                 (self.answers_full(), matches!(served, Ok(ServeBufferResult::LimitReached)));
-            let wrote = self.write.poll_write(cx, &mut self.socket, &mut self.tally.bytes_out);
+            let wrote = self.poll_write(cx);
             if std::mem::take(&mut self.served_in_round) {
                 self.shared().service.round_ended();
             }
@@ -452,7 +455,9 @@ impl Connection {
                     ticket.batch = Some(self.read.batch);
                 }
             }
-            if header_len > REQUEST_HEADER_LEN_MAX && !is_long_by_its_value(&command) {
+            if self.is_reset && !ticket.one_way {
+                // Nobody would read the answer.
+            } else if header_len > REQUEST_HEADER_LEN_MAX && !is_long_by_its_value(&command) {
                 let why = format!(
                     "the request has a header of {header_len} bytes: accepted are {REQUEST_HEADER_LEN_MAX}"
                 );
@@ -513,6 +518,9 @@ impl Connection {
 
     /// Serves the deferred request, or lets it wait further.
     fn resume(&mut self, cx: &mut Context<'_>, mut next: Box<DeferredRequest>, wall_now: Millis) {
+        if self.is_reset && !next.ticket.one_way {
+            return self.memory.release(&next.ticket);
+        }
         let prefetched = next.prefetch.as_mut().map(|done| Pin::new(done).poll(cx));
         if let Some(Poll::Ready(Ok(JobAdmission::Refused(overloaded)))) = prefetched {
             self.memory.release(&next.ticket);
@@ -534,10 +542,27 @@ impl Connection {
     /// Writes as much as the socket accepts before the next frame is served, so that the client can
     /// process answers meanwhile.
     fn write_ahead(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
-        match self.write.poll_write(cx, &mut self.socket, &mut self.tally.bytes_out) {
+        match self.poll_write(cx) {
             Poll::Ready(Err(error)) => Err(error),
             Poll::Ready(Ok(())) | Poll::Pending => Ok(()),
         }
+    }
+
+    fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let wrote = self.write.poll_write(cx, &mut self.socket, &mut self.tally.bytes_out);
+        wrote.map(|wrote| self.unless_reset(wrote))
+    }
+
+    /// A client resets its connection if it closes it with unread answers. That is no error yet, because the
+    /// read ends the connection after the last request.
+    fn unless_reset(&mut self, wrote: io::Result<()>) -> io::Result<()> {
+        use io::ErrorKind::{BrokenPipe, ConnectionReset};
+        let is_reset = |error: &io::Error| matches!(error.kind(), BrokenPipe | ConnectionReset);
+        if !self.shared().is_server || !wrote.as_ref().is_err_and(is_reset) {
+            return wrote;
+        }
+        (self.is_reset, self.write) = (true, WriteQueue::default());
+        Ok(())
     }
 
     /// Handles the first bytes: a PROXY preamble, a TLS handshake or a frame. Returns false if more
@@ -585,7 +610,7 @@ impl Connection {
     /// Returns true if the socket still holds bytes that it has not sent, which happens with TLS.
     fn poll_flush(&mut self, cx: &mut Context<'_>) -> io::Result<bool> {
         match Pin::new(&mut self.socket).poll_flush(cx) {
-            Poll::Ready(flushed) => flushed.map(|()| false),
+            Poll::Ready(flushed) => self.unless_reset(flushed).map(|()| false),
             Poll::Pending => Ok(true),
         }
     }

@@ -1,7 +1,7 @@
 //! Counters of the connections of one server or client.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use skua_protocol::latency::LatencyHistogram;
@@ -41,6 +41,8 @@ pub struct RemotingMetrics {
     pub buffered_bytes_now: AtomicU64,
     /// Requests answered SYSTEM_BUSY because too many blocking jobs were waiting.
     pub overloads: AtomicU64,
+    /// See [`WorkerTime::waits`](crate::WorkerTime::waits).
+    pub worker_waits: Arc<AtomicU64>,
     /// Connections closed because of invalid input.
     pub bad_input: AtomicU64,
     pub idle_closes: AtomicU64,

@@ -83,12 +83,14 @@ impl TransportState {
         limits: TransportLimits,
         proxied_for: Option<QuotaOwner>,
     ) -> Self {
+        let worker_time = WorkerTime::default();
+        let worker_waits = worker_time.waits.clone();
         Self {
             blocking: BlockingPool::new(limits.blocking_threads_max, limits.blocking_waiting_max),
             reports: BlockingPool::for_reports(limits.blocking_waiting_max),
             service,
             limits,
-            metrics: Arc::default(),
+            metrics: Arc::new(RemotingMetrics { worker_waits, ..<_>::default() }),
             is_server: false,
             proxied_for,
             tls: None,
@@ -98,7 +100,7 @@ impl TransportState {
             refusals: RefusalRecorder::default(),
             preamble_warned: AtomicBool::new(false),
             handshakes: AtomicUsize::new(0),
-            worker_time: WorkerTime::default(),
+            worker_time,
             stage: AtomicU8::new(ShutdownStage::Running as u8),
             links: Mutex::default(),
             all_gone: Notify::new(),

@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::ready;
@@ -40,6 +40,8 @@ pub struct WorkerTime {
     /// The latest of these times, in milliseconds since `started`.
     all_paid_at: AtomicU64,
     turns: FairSemaphore,
+    /// How often a request has waited for a turn.
+    pub waits: Arc<AtomicU64>,
 }
 
 impl Default for WorkerTime {
@@ -52,6 +54,7 @@ impl Default for WorkerTime {
             paid_at: Mutex::default(),
             all_paid_at: AtomicU64::new(0),
             turns: FairSemaphore::new(2 * workers, workers),
+            waits: Arc::default(),
         }
     }
 }
@@ -103,6 +106,7 @@ impl WorkerTime {
     }
 
     pub(crate) fn turn(&self, owner: QuotaOwner) -> WorkerTurn {
+        self.waits.fetch_add(1, Relaxed);
         let permit = self.turns.acquire(owner);
         Box::pin(async move {
             let _permit = permit.await;

@@ -69,7 +69,25 @@ async fn few_costly_requests_of_one_client_are_served_before_the_request_of_anot
         honest.ask(1, raw(ECHO, "")).await;
         let served = running.service.one_way.load(SeqCst);
         assert!(served < 300, "{served} on {connections} connections");
+        assert!(running.metrics().worker_waits.load(SeqCst) > 0);
     }
+}
+
+#[tokio::test]
+async fn one_way_requests_are_served_after_their_client_has_reset_the_connection() {
+    let running = start(TransportLimits::default());
+    let (mut client, mut requests) = (running.client().await, BytesMut::new());
+    for _ in 0..20 {
+        frame::encode(&raw(COSTLY, ""), &mut requests);
+        frame::encode(&raw(ECHO, "").one_way(), &mut requests);
+    }
+    client.send_bytes(&requests).await;
+    // A socket that is closed with unread bytes sends a reset.
+    client.socket.readable().await.expect("the first answer");
+    drop(client);
+    until("the connection's end", || !running.service.closed.lock().expect("no panic").is_empty())
+        .await;
+    assert_eq!(running.service.one_way.load(SeqCst), 20);
 }
 
 #[tokio::test]

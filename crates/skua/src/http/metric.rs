@@ -76,6 +76,7 @@ metrics! {
     GRPC_CLIENTS = gauge "skua_grpc_clients", "gRPC clients by whether they have a telemetry stream";
     GRPC_CONNECTIONS = gauge "skua_grpc_connections", "Connections of gRPC clients";
     GRPC_CALLS_IN_FLIGHT = gauge "skua_grpc_calls_in_flight", "gRPC calls that have not ended, with telemetry streams and waiting receives";
+    GRPC_WORKER_WAITS = counter "skua_grpc_worker_waits", "Times that a gRPC call has let other calls run first, because its client uses much time of the threads";
     GRPC_BUFFERED_BYTES = gauge "skua_grpc_buffered_bytes", "Bytes of unfinished gRPC requests and of answers that clients have not read";
     NAME_SERVERS = gauge "skua_name_servers", "Name servers by whether the broker is registered";
     CONSUMER_CONNECTIONS = gauge "rocketmq_consumer_connections", "Consumer connections";
@@ -188,6 +189,7 @@ metrics! {
     ANSWERS = counter "skua_answers", "Answers sent";
     RECEIVED_BYTES = counter "skua_received_bytes", "Bytes received";
     SENT_BYTES = counter "skua_sent_bytes", "Bytes sent";
+    WORKER_WAITS = counter "skua_worker_waits", "Times that a request has let other connections run first, because its client uses much time of the threads";
     OVERLOADS = counter "skua_overloads", "Requests refused because too many wait for the disk";
     BAD_INPUT = counter "skua_bad_input", "Connections closed because they sent invalid data";
     TLS_HANDSHAKES = counter "skua_tls_handshakes", "TLS handshakes done with clients";

@@ -38,19 +38,20 @@ impl GrpcMetricsSource {
         let [clients, connected] = metrics.clients();
         let of_clients = |connected| [cluster, node_type, node_id, mode, ("connected", connected)];
         let (calls, bytes) = metrics.in_use();
-        let gauge = |metric: Metric, value: u64| {
+        let single = |metric: Metric, value: u64| {
             MetricFamily::of(metric).with([cluster, node_type, node_id, mode], value)
         };
         vec![
             latency,
             failed,
-            gauge(metric::PROXY_UP, 1),
+            single(metric::PROXY_UP, 1),
             MetricFamily::of(metric::GRPC_CLIENTS)
                 .with(of_clients("true"), connected)
                 .with(of_clients("false"), clients - connected),
-            gauge(metric::GRPC_CONNECTIONS, metrics.connections() as u64),
-            gauge(metric::GRPC_CALLS_IN_FLIGHT, calls),
-            gauge(metric::GRPC_BUFFERED_BYTES, bytes),
+            single(metric::GRPC_CONNECTIONS, metrics.connections() as u64),
+            single(metric::GRPC_CALLS_IN_FLIGHT, calls),
+            single(metric::GRPC_WORKER_WAITS, metrics.worker_waits()),
+            single(metric::GRPC_BUFFERED_BYTES, bytes),
         ]
     }
 }

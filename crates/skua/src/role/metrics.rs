@@ -718,7 +718,7 @@ pub(crate) fn of_certificate(server: &str, tls: &ServerTls) -> [MetricFamily; 2]
 
 pub(crate) fn of_ports(ports: &MetricsByPort) -> Vec<MetricFamily> {
     type Get = fn(&RemotingMetrics) -> &AtomicU64;
-    let rows: [(Metric, Get); 14] = [
+    let rows: [(Metric, Get); 15] = [
         (metric::CONNECTIONS, |m| &m.connections_now),
         (metric::CONNECTIONS_PAUSED, |m| &m.connections_paused_now),
         (metric::REQUESTS_IN_FLIGHT, |m| &m.requests_in_flight_now),
@@ -729,6 +729,7 @@ pub(crate) fn of_ports(ports: &MetricsByPort) -> Vec<MetricFamily> {
         (metric::ANSWERS, |m| &m.answers),
         (metric::RECEIVED_BYTES, |m| &m.bytes_in),
         (metric::SENT_BYTES, |m| &m.bytes_out),
+        (metric::WORKER_WAITS, |m| &m.worker_waits),
         (metric::OVERLOADS, |m| &m.overloads),
         (metric::BAD_INPUT, |m| &m.bad_input),
         (metric::TLS_HANDSHAKES, |m| &m.tls_handshakes),
