@@ -17,6 +17,8 @@ jobs:
   build:
     runs-on: ubuntu-latest
     timeout-minutes: 120
+    outputs:
+      checksums: ${{ steps.checksums.outputs.hash }}
     steps:
       - uses: actions/checkout@11d5960a326750d5838078e36cf38b85af677262 # v4.4.0
         with:
@@ -52,6 +54,10 @@ jobs:
             rustup target add aarch64-unknown-linux-gnu;
             packaging/release'
 
+      - name: Note the hash of the checksums
+        id: checksums
+        run: echo "hash=$(sha256sum <target/packages/SHA256SUMS)" >>"$GITHUB_OUTPUT"
+
       - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
         with:
           name: packages
@@ -69,8 +75,11 @@ jobs:
         with:
           command: ./test advisories
 
+  tests:
+    uses: ./.github/workflows/test.yml
+
   publish:
-    needs: [build, advisories]
+    needs: [build, advisories, tests]
     runs-on: ubuntu-latest
     timeout-minutes: 30
     permissions:
@@ -84,6 +93,16 @@ jobs:
         with:
           name: packages
           path: target/packages
+
+      # Each job of this run can replace the artifact, but none can change the output of another job.
+      - name: Check that the packages are those of the build
+        working-directory: target/packages
+        env:
+          HASH: ${{ needs.build.outputs.checksums }}
+        run: |
+          test "$(sha256sum <SHA256SUMS)" = "$HASH"
+          sha256sum --check --strict SHA256SUMS
+          diff <(cut -c 67- SHA256SUMS | sort) <(find . -mindepth 1 ! -path ./SHA256SUMS -printf '%P\n' | sort)
 
       - name: Name the version and the image
         run: printf '%s\n' "VERSION=${GITHUB_REF_NAME#v}" "IMAGE=ghcr.io/${GITHUB_REPOSITORY,,}" >>"$GITHUB_ENV"

@@ -1,9 +1,11 @@
-# The two test commands of the README, for each push.
+# The two test commands of the README, for each push. The workflow `release` runs them for a tag.
 name: test
 
 on:
   push:
+    branches: ["**"]
   pull_request:
+  workflow_call:
 
 permissions:
   contents: read

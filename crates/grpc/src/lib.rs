@@ -50,4 +50,6 @@ pub use error::GrpcError;
 pub use memory::{CallMemory, MemoryReservation};
 pub use message::MessageLimits;
 pub use runtime::{GrpcRuntime, LimitedWork};
-pub use services::{RetainedBytes, ServiceRouter, delivers_messages, is_cheap, is_long_lived, request_max};
+pub use services::{
+    RetainedBytes, ServiceRouter, delivers_messages, is_cheap, is_long_lived, request_max,
+};

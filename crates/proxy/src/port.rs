@@ -13,8 +13,8 @@ use anyhow::{Context, ensure};
 use http::request::Parts;
 use skua_grpc::proto::{Address, AddressScheme, Endpoints};
 use skua_grpc::{
-    CallMetrics, ConnectionAddrs, Endpoint, Reply, ServiceRouter, delivers_messages, is_cheap, is_long_lived,
-    request_max,
+    CallMetrics, ConnectionAddrs, Endpoint, Reply, ServiceRouter, delivers_messages, is_cheap,
+    is_long_lived, request_max,
 };
 use skua_protocol::memory::MemoryBudget;
 use skua_protocol::quota::QuotaOwner;

@@ -1,8 +1,8 @@
 //! Counters of the connections of one server or client.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
 
 use skua_protocol::latency::LatencyHistogram;
 
