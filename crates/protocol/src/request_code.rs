@@ -80,7 +80,7 @@ pub enum RequestFlag {
     FromBrokers = 1,
     /// The request is frequent and its answer is always short, so it does not wait for memory for that answer.
     ShortAnswer = 2,
-    /// The work grows only with the length of the request, so it does not wait for a turn on a thread.
+    /// The work grows only with the length of the request, so its time counts only at a port with many connections.
     Cheap = 4,
     /// The answer of a broker's read does not grow with its tables, so it does not use the threads for reports.
     BoundedAnswer = 8,

@@ -227,12 +227,9 @@ impl GrpcServer {
             let Some(place) = shared.enter(ends.remote, false) else { return };
             let (rest, write) = tokio::io::split(stream);
             let stream = tokio::io::join(Cursor::new(read).chain(rest), write);
-            let (shared, held) = (shared.clone(), place.0.clone());
-            watch_over(
-                place,
-                remote_addr,
-                async move { serve(stream, ends, &shared, &held).await },
-            );
+            let (state, held) = (shared.clone(), place.0.clone());
+            let serving = async move { serve(stream, ends, &state, &held).await };
+            watch_over(shared.clone(), place, remote_addr, serving);
         }))
     }
 
@@ -332,19 +329,24 @@ async fn accept(listener: TcpListener, shared: Arc<GrpcServerState>) {
             }
         };
         let Some(place) = shared.enter(remote, descriptors::is_short(&socket)) else { continue };
-        let (shared, held) = (shared.clone(), place.0.clone());
-        watch_over(place, remote, async move { connection(socket, &shared, &held).await });
+        let (state, held) = (shared.clone(), place.0.clone());
+        let serving = async move { connection(socket, &state, &held).await };
+        watch_over(shared.clone(), place, remote, serving);
     }
 }
 
 /// Serves a connection until it ends or has to give way to others.
-fn watch_over<F>(place: OpenConnection, remote: SocketAddr, serving: F)
+fn watch_over<F>(shared: Arc<GrpcServerState>, place: OpenConnection, remote: SocketAddr, serving: F)
 where
     F: Future<Output = anyhow::Result<()>> + Send + 'static,
 {
     // Without the box, the task would have room for the future twice.
-    let serving = Box::pin(serving);
+    let mut serving = Box::pin(serving);
     tokio::spawn(async move {
+        // The time of the frames, of refused calls and of cheap calls counts here.
+        let is_crowded = || WorkerTime::is_crowded(shared.connections.count() as u64);
+        let serving =
+            shared.worker_time.share_while(is_crowded, || place.0.holder(), serving.as_mut());
         let ended = tokio::select! {
             ended = serving => ended,
             () = place.0.closed() => Err(anyhow::anyhow!("it had to give way")),

@@ -40,7 +40,7 @@ use crate::proxy_protocol::{self, ProxyHeader};
 use crate::read_buffer::ReadBuffer;
 use crate::shared::{ConnectionRegistration, ShutdownStage, TransportState};
 use crate::tls::{self, MaybeTlsStream, TlsMode};
-use crate::worker_time::{TIME_SLICE, WorkerTurn};
+use crate::worker_time::{TIME_SLICE, WorkerTime, WorkerTurn};
 use crate::write_queue::WriteQueue;
 use crate::wrong_port::Protocol;
 use crate::{RemotingMetrics, TransportLimits};
@@ -74,6 +74,8 @@ struct Connection {
     /// Requests that may make a long answer when they are polled.
     long_answers: InFlightRequests,
     deferred: Option<Box<DeferredRequest>>,
+    /// The next frame waits for this, so that other connections run first.
+    worker_turn: Option<WorkerTurn>,
     /// Jobs above `TransportLimits::blocking_per_connection_max`.
     blocking_waiting: VecDeque<(ResponseContext, BlockingJob)>,
     blocking_started: usize,
@@ -105,15 +107,14 @@ struct Connection {
 }
 
 // An idle connection costs little more than this.
-const _: () = assert!(size_of::<Connection>() <= 592);
+const _: () = assert!(size_of::<Connection>() <= 608);
 
-/// A request that waits for memory for its answer, for files from the disk, or for its time on this thread.
+/// A request that waits for memory for its answer, or for files from the disk.
 /// The connection serves no later request meanwhile.
 struct DeferredRequest {
     ticket: ResponseContext,
     request: Command,
     prefetch: Option<oneshot::Receiver<JobAdmission>>,
-    worker: Option<WorkerTurn>,
 }
 
 /// Counts a job in the metrics while it waits for a thread.
@@ -167,6 +168,7 @@ pub(crate) fn spawn(
         under_way: InFlightRequests::default(),
         long_answers: InFlightRequests::default(),
         deferred: None,
+        worker_turn: None,
         blocking_waiting: VecDeque::new(),
         blocking_started: 0,
         memory: ConnectionMemory::default(),
@@ -415,22 +417,28 @@ impl Connection {
             }
             self.other_expected = false;
         }
+        self.worker_turn.take_if(|turn| turn.as_mut().poll(cx).is_ready());
         if let Some(deferred) = self.deferred.take() {
             self.resume(cx, deferred, wall_now);
         }
         let frame_len_max = self.limits().frame_len_max;
         let half = self.read.buffered_early_answers();
+        let is_crowded = WorkerTime::is_crowded(self.metrics().connections_now.load(Relaxed));
         let mut served = 0;
         // Writes ahead at most as many bytes as may be queued, then other connections get their
         // turn.
         let ahead_max = self.tally.bytes_out + self.limits().answer_bytes_queued_max as u64;
         while !self.answers_full() && !self.requests_full() && self.tally.bytes_out < ahead_max {
+            if self.waits_for_worker(cx, now) {
+                break;
+            }
             let before = self.read.bytes.len();
             let Some(mut command) = frame::decode_up_to(&mut self.read.bytes, frame_len_max)?
             else {
                 self.count_drip(now);
                 return Ok(ServeBufferResult::Served);
             };
+            self.tally.is_timed |= is_crowded;
             self.read.shared = true;
             self.last_progress = now;
             self.dripped = 0;
@@ -466,13 +474,9 @@ impl Connection {
                 self.answer(&ticket, Command::error(ResponseCode::SystemBusy, why));
             } else {
                 let prefetch = self.start_prefetch(&command);
-                let worker = self.worker_turn(&ticket, now);
-                if prefetch.is_some()
-                    || worker.is_some()
-                    || ticket.waits_for_turn() && !self.has_turn(cx)
-                {
+                if prefetch.is_some() || ticket.waits_for_turn() && !self.has_turn(cx) {
                     self.memory.hold(&ticket);
-                    let deferred = DeferredRequest { ticket, request: command, prefetch, worker };
+                    let deferred = DeferredRequest { ticket, request: command, prefetch };
                     self.resume(cx, Box::new(deferred), wall_now);
                 } else {
                     self.serve(ticket, command, wall_now);
@@ -488,18 +492,19 @@ impl Connection {
         Ok(ServeBufferResult::LimitReached)
     }
 
-    /// Returns a turn if this request must let other connections run first.
-    fn worker_turn(&self, ticket: &ResponseContext, now: Instant) -> Option<WorkerTurn> {
+    /// Returns true if the next frame must let other connections run first.
+    fn waits_for_worker(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
         let (shared, owner) = (self.shared(), || self.link().holder());
-        if ticket.has(RequestFlag::Cheap) || !shared.is_server {
-            return None;
-        }
-        let must_wait = if self.tally.is_timed {
+        let is_due = if self.tally.is_timed {
             now.elapsed() > TIME_SLICE
         } else {
-            shared.worker_time.is_in_debt(owner, now)
+            self.tally.requests == 0 && shared.worker_time.needs_turn(owner, now)
         };
-        must_wait.then(|| shared.worker_time.turn(owner()))
+        if is_due && shared.is_server && (1..=self.read.bytes.len()).contains(&self.frame_len()) {
+            let mut turn = shared.worker_time.turn(owner());
+            self.worker_turn = turn.as_mut().poll(cx).is_pending().then_some(turn);
+        }
+        self.worker_turn.is_some()
     }
 
     fn start_prefetch(&self, request: &Command) -> Option<oneshot::Receiver<JobAdmission>> {
@@ -527,11 +532,7 @@ impl Connection {
             return self.answer(&next.ticket, overloaded.refusal(&self.shared().metrics));
         }
         next.prefetch.take_if(|_| prefetched.is_some_and(|it| it.is_ready()));
-        next.worker.take_if(|turn| turn.as_mut().poll(cx).is_ready());
-        if next.prefetch.is_some()
-            || next.worker.is_some()
-            || next.ticket.waits_for_turn() && !self.has_turn(cx)
-        {
+        if next.prefetch.is_some() || next.ticket.waits_for_turn() && !self.has_turn(cx) {
             self.deferred = Some(next);
         } else {
             self.memory.release(&next.ticket);

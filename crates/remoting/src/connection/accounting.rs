@@ -76,6 +76,7 @@ impl Connection {
         self.requests_in_flight() >= self.limits().requests_in_flight_max
             || self.memory.is_full(self.limits().request_bytes_in_flight_max)
             || self.deferred.is_some()
+            || self.worker_turn.is_some()
     }
 
     pub(super) fn answers_full(&self) -> bool {

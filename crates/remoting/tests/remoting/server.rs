@@ -53,10 +53,10 @@ async fn every_round_of_requests_has_an_end_even_the_last_of_a_client_that_leave
 /// The server shares the test's thread, so the count does not depend on the speed of the machine.
 #[tokio::test]
 async fn few_costly_requests_of_one_client_are_served_before_the_request_of_another() {
-    for (connections, each) in [(1, 2000), (400, 5)] {
+    for (connections, each, code) in [(1, 2000, COSTLY), (400, 5, COSTLY), (400, 5, COSTLY_SEND)] {
         let running = start(TransportLimits::default());
         let (mut honest, mut costly) = (running.client().await, BytesMut::new());
-        (0..each).for_each(|_| frame::encode(&raw(COSTLY, "").one_way(), &mut costly));
+        (0..each).for_each(|_| frame::encode(&raw(code, "").one_way(), &mut costly));
         let mut sockets = Vec::new();
         for _ in 0..connections {
             let socket = tokio::net::TcpSocket::new_v4().expect("a socket");

@@ -51,6 +51,8 @@ pub(crate) const COLD: i32 = 10_015;
 
 /// Holds its thread for two milliseconds.
 pub(crate) const COSTLY: i32 = 10_016;
+/// Like [`COSTLY`], but the server takes it for a cheap request.
+pub(crate) const COSTLY_SEND: i32 = RequestCode::SendReplyMessage as i32;
 
 const HOLD_MAX: Duration = Duration::from_secs(60);
 
@@ -114,7 +116,7 @@ impl Service for TestService {
         let number = || std::str::from_utf8(&body).expect("text").parse().expect("a number");
         match request.code {
             ECHO | COLD => ServiceOutcome::Reply(Command::success().with_body(body)),
-            COSTLY => {
+            COSTLY | COSTLY_SEND => {
                 std::thread::sleep(Duration::from_millis(2));
                 ServiceOutcome::Reply(Command::success())
             }
