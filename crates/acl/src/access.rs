@@ -19,7 +19,7 @@ use skua_protocol::body::{
 };
 use skua_protocol::names::{
     CHECK_MAX_TIME_TOPIC, CHECKPOINT_TOPIC, DLQ_PREFIX, DRAIN_GROUP_PREFIX, HALF_TOPIC,
-    LITE_PREFIX, OFFSET_MOVED_TOPIC, PREFIXED_TOPIC_LEN_MAX, REPLY_SUFFIX, RETRY_PREFIX,
+    LITE_PREFIX, NAME_LEN_MAX, OFFSET_MOVED_TOPIC, PREFIXED_TOPIC_LEN_MAX, REPLY_SUFFIX, RETRY_PREFIX,
     SCHEDULE_TOPIC, SELF_TEST_TOPIC, SYSTEM_TOPIC_PREFIX, SYSTEM_TOPIC_PREFIX_UPPER,
     TRACE_DATA_PREFIX, TRACE_TOPIC,
 };
@@ -53,8 +53,8 @@ impl ResourceAccess {
     /// A topic. For a lite topic, its parent.
     fn topic(name: &str, actions: &'static [Action]) -> Self {
         let parent = name.strip_prefix(LITE_PREFIX).and_then(|rest| rest.split('$').next());
-        let name = parent.filter(|parent| !parent.is_empty()).unwrap_or(name).to_owned();
-        Self { kind: ResourceType::Topic, name, actions }
+        let parent = parent.filter(|parent| !parent.is_empty() && name.len() <= NAME_LEN_MAX);
+        Self { kind: ResourceType::Topic, name: parent.unwrap_or(name).to_owned(), actions }
     }
 
     /// A group, with the name from the request.
@@ -114,6 +114,8 @@ pub enum UnparsableRequest {
     Body,
     #[error("the field {0} is missing, so the server cannot check the rights")]
     Missing(&'static str),
+    #[error("the name of a topic or a group has {0} bytes: accepted are {NAME_LEN_MAX}")]
+    LongName(usize),
 }
 
 fn is_retry(topic: &str) -> bool {
@@ -124,7 +126,7 @@ fn is_retry(topic: &str) -> bool {
 /// known user may send the request.
 ///
 /// # Errors
-/// If the body contains the names of resources and cannot be read.
+/// If the body contains the names of resources and cannot be read, or if a name is missing or too long.
 pub(crate) fn accesses(
     request: &Command,
     cluster: &str,
@@ -162,6 +164,10 @@ pub(crate) fn accesses(
         }],
         RequiredPermission::Body(body) => in_body(body, &request.body)?,
     };
+    // A rule with a prefix would allow such a name, and a handler might keep it.
+    if let Some(long) = wanted.iter().find(|it| it.name.len() > NAME_LEN_MAX) {
+        return Err(UnparsableRequest::LongName(long.name.len()));
+    }
     if wanted.iter().any(ResourceAccess::changes_drain_marker) {
         wanted.push(ResourceAccess::cluster(cluster, &[Update]));
     }

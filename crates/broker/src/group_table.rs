@@ -20,10 +20,6 @@ use crate::table_change::{
 use crate::tables::quota::{TableEntry, TableQuotaError, TableWriter};
 use crate::topic_table::attributes::{self, AttributeError, GROUP_ATTRIBUTES};
 
-/// The most bytes of the name of a light queue's group. Such a group exists without being created, but
-/// its offsets must fit into a record of the log.
-const LMQ_GROUP_LEN_MAX: usize = 1024;
-
 /// Maximum number of groups that one heartbeat may create.
 const AUTO_CREATED_GROUPS_MAX: usize = 100;
 
@@ -119,7 +115,7 @@ impl GroupTable {
     }
 
     pub(crate) fn is_light(&self, group: &str) -> bool {
-        self.light && is_lmq(group) && group.len() <= LMQ_GROUP_LEN_MAX
+        self.light && is_lmq(group) && group.len() <= names::NAME_LEN_MAX
     }
 
     pub(crate) fn get(&self, group: &str) -> Option<Arc<SubscriptionGroupConfig>> {

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use skua_protocol::body::RouteData;
+use skua_protocol::names::PREFIXED_TOPIC_LEN_MAX;
 use skua_protocol::request::GetRouteInfoByTopic;
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, ResponseCode, json};
@@ -35,6 +36,10 @@ impl RouteCache {
 
     /// The topic's route; `None` if no name server knows the topic. While none answers, the last one stays.
     pub(crate) async fn of(&self, topic: &str) -> Option<Arc<RouteData>> {
+        // No name server has such a topic, and the cache limits only the number of its names.
+        if topic.len() > PREFIXED_TOPIC_LEN_MAX {
+            return None;
+        }
         let runtime = &self.runtime;
         let kept = || lock(&self.kept);
         let last = kept().get(topic).cloned();

@@ -115,6 +115,9 @@ const TOPIC_LEN_MAX: usize = 127;
 /// Retry and dead letter topics are named after groups, with a prefix.
 pub const PREFIXED_TOPIC_LEN_MAX: usize = 255;
 const GROUP_LEN_MAX: usize = 120;
+/// No topic or group has a longer name. Only the group of a light queue can reach it. Such a group exists
+/// without being created, but its offsets must fit into a record of the log.
+pub const NAME_LEN_MAX: usize = 1024;
 
 /// The kind of a topic in the answers to pops and in receipts: 0 for a normal topic, 1 and 2 for the two
 /// forms of retry topics (Java: `ExtraInfoUtil.getRetry`).

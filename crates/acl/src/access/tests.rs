@@ -103,6 +103,16 @@ fn only_an_operator_changes_the_marker_of_a_drain() {
 }
 
 #[test]
+fn no_right_allows_a_name_that_is_longer_than_all_valid_ones() {
+    for start in ["T", "%LMQ%$T$", "%RETRY%G"] {
+        let body = format!(r#"{{"topic":"{start}{}","consumerGroup":"G"}}"#, "x".repeat(2000));
+        let request = Command::raw_request(RequestCode::QueryAssignment, ExtFields::new());
+        let wanted = accesses(&request.with_body(body), "C");
+        assert!(matches!(wanted, Err(UnparsableRequest::LongName(_))), "{start}");
+    }
+}
+
+#[test]
 fn a_request_that_does_not_name_what_it_is_about_is_refused() {
     let ask = |code, fields: &[(&'static str, &'static str)]| {
         let fields = fields.iter().copied().collect::<ExtFields>();

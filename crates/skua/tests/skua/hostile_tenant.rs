@@ -240,10 +240,9 @@ fn is_closed(error: &anyhow::Error) -> bool {
     matches!(kind, Some(BrokenPipe | ConnectionReset | UnexpectedEof))
 }
 
+/// Reads count too, because they fill caches.
 fn can_flood(kind: RequestKind) -> bool {
-    kind.code().is_none_or(|code| code.effect() == RequestEffect::Changes)
-        && kind.server() == ServerKind::Broker
-        && kind.is_for_tenants()
+    kind.server() == ServerKind::Broker && kind.is_for_tenants()
 }
 
 /// Returns the requests that were accepted with extreme values.
@@ -262,11 +261,16 @@ fn attack_and_check(
         }
     }
 
-    // Only one flood, so that later errors have a clear cause.
-    let flooded = kinds.iter().copied().find(|kind| can_flood(*kind));
+    // Only one flood of reads and one of changes, so that later errors have a clear cause.
+    let flooded = [RequestEffect::Reads, RequestEffect::Changes].map(|effect| {
+        let has_effect = |kind: RequestKind| {
+            kind.code().map_or(RequestEffect::Changes, RequestCode::effect) == effect
+        };
+        kinds.iter().copied().find(|kind| can_flood(*kind) && has_effect(*kind))
+    });
     let is_single = kinds.len() == 1;
     let mut rest = || {
-        if let Some(kind) = flooded {
+        for kind in flooded.into_iter().flatten() {
             // A longer flood repeats a fault even if the search has only just reached it.
             Attack::new(cluster, !seed, kind)?
                 .flood(FLOOD_BYTES * if is_single { 3 } else { 1 })?;
@@ -276,11 +280,8 @@ fn attack_and_check(
         cluster.check_idle_threads()?;
         cluster.check_restart(scene, Random(seed).one_in(2))
     };
-    rest().with_context(|| {
-        flooded.map_or("no flood".to_owned(), |kind| {
-            format!("in or after the flood of request {kind}")
-        })
-    })?;
+    let names = Vec::from_iter(flooded.iter().flatten().map(RequestKind::to_string));
+    rest().with_context(|| format!("in or after the floods of {names:?}"))?;
     Ok(accepted)
 }
 
