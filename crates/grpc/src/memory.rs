@@ -4,6 +4,8 @@
 use std::fmt;
 use std::sync::Arc;
 
+use skua_protocol::service::BoxFuture;
+
 use crate::error::GrpcError;
 use crate::proto::Code;
 
@@ -16,6 +18,8 @@ pub trait CallMemory: Send + Sync + 'static {
     fn reserve(&self, bytes: usize) -> Result<MemoryReservation, String>;
     /// Lets the bytes of the call's request count for longer than the call.
     fn of_request(&self) -> MemoryReservation;
+    /// Lets the time of a task count for the caller, like that of the call itself.
+    fn with_time_of(self: Arc<Self>, task: BoxFuture<()>) -> BoxFuture<()>;
 }
 
 /// The [`CallMemory`] of a call. The default counts nothing, for calls that come through no port.
@@ -30,6 +34,11 @@ impl CallMemoryHandle {
 
     pub(crate) fn of_request(&self) -> Option<MemoryReservation> {
         self.0.as_ref().map(|call| call.of_request())
+    }
+
+    pub(crate) fn with_time_of(self, task: BoxFuture<()>) -> BoxFuture<()> {
+        let Some(call) = self.0 else { return task };
+        call.with_time_of(task)
     }
 }
 

@@ -318,12 +318,13 @@ impl Endpoint {
         let told =
             TelemetrySession { endpoint: self.clone(), client, number, caller, room: room.clone() };
         // The answer's headers go out at once: some clients say nothing before they come.
-        let mut incoming = read_many(body, told.caller.memory.clone());
-        self.runtime.spawn(Box::pin(async move {
+        let memory = told.caller.memory.clone();
+        let mut incoming = read_many(body, memory.clone());
+        self.runtime.spawn(memory.with_time_of(Box::pin(async move {
             // The work must end with the call, because nothing counts its memory afterwards.
             select(pin!(told.listen(&mut incoming)), pin!(told.room.closed())).await;
             told.client.stream_ended(told.number, told.endpoint.runtime.now());
-        }));
+        })));
         write_many(CommandStream(room)).into()
     }
 }

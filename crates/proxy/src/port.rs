@@ -85,7 +85,6 @@ struct GrpcServerState {
     budget: MemoryBudget,
     stopping: watch::Receiver<bool>,
     connections: Arc<ConnectionTable>,
-    worker_time: WorkerTime,
 }
 
 impl GrpcServerState {
@@ -164,7 +163,8 @@ impl GrpcServerState {
         let answer = if is_cheap {
             until(deadline, answer).await
         } else {
-            until(deadline, pin!(self.worker_time.share(|| connection.holder(), answer))).await
+            let answer = self.connections.worker_time.share(|| connection.holder(), answer);
+            until(deadline, pin!(answer)).await
         };
         if !is_long_lived {
             call.is_done();
@@ -201,7 +201,6 @@ impl GrpcServer {
             budget: transport.budget,
             stopping: stops,
             connections: ConnectionTable::new(transport.budget, transport.pools.clone()),
-            worker_time: WorkerTime::default(),
         });
         let ticking = tokio::spawn({
             let connections = shared.connections.clone();
@@ -229,7 +228,7 @@ impl GrpcServer {
             let stream = tokio::io::join(Cursor::new(read).chain(rest), write);
             let (state, held) = (shared.clone(), place.0.clone());
             let serving = async move { serve(stream, ends, &state, &held).await };
-            watch_over(shared.clone(), place, remote_addr, serving);
+            watch_over(shared.connections.clone(), place, remote_addr, serving);
         }))
     }
 
@@ -281,7 +280,7 @@ impl GrpcServerMetrics {
 
     /// See [`WorkerTime::waits`].
     pub fn worker_waits(&self) -> u64 {
-        self.0.worker_time.waits.load(Relaxed)
+        self.0.connections.worker_time.waits.load(Relaxed)
     }
 
     /// The number of calls that have not ended, and the bytes that are held for clients.
@@ -331,12 +330,12 @@ async fn accept(listener: TcpListener, shared: Arc<GrpcServerState>) {
         let Some(place) = shared.enter(remote, descriptors::is_short(&socket)) else { continue };
         let (state, held) = (shared.clone(), place.0.clone());
         let serving = async move { connection(socket, &state, &held).await };
-        watch_over(shared.clone(), place, remote, serving);
+        watch_over(shared.connections.clone(), place, remote, serving);
     }
 }
 
 /// Serves a connection until it ends or has to give way to others.
-fn watch_over<F>(shared: Arc<GrpcServerState>, place: OpenConnection, remote: SocketAddr, serving: F)
+fn watch_over<F>(all: Arc<ConnectionTable>, place: OpenConnection, remote: SocketAddr, serving: F)
 where
     F: Future<Output = anyhow::Result<()>> + Send + 'static,
 {
@@ -344,9 +343,9 @@ where
     let mut serving = Box::pin(serving);
     tokio::spawn(async move {
         // The time of the frames, of refused calls and of cheap calls counts here.
-        let is_crowded = || WorkerTime::is_crowded(shared.connections.count() as u64);
+        let is_crowded = || WorkerTime::is_crowded(all.count() as u64);
         let serving =
-            shared.worker_time.share_while(is_crowded, || place.0.holder(), serving.as_mut());
+            all.worker_time.share_while(is_crowded, || place.0.holder(), serving.as_mut());
         let ended = tokio::select! {
             ended = serving => ended,
             () = place.0.closed() => Err(anyhow::anyhow!("it had to give way")),

@@ -58,6 +58,8 @@ const ROUNDS_PER_POLL: usize = 2;
 const SHARED_BYTES_MAX: usize = 1024;
 /// Calls time out in steps of this length, so that the table of calls is searched rarely.
 const CALL_TIMEOUT_GRANULARITY: Duration = Duration::from_millis(5);
+/// A connection to another server takes no turns, because that server sends few requests.
+const UNLIMITED_TIME_SLICE: Duration = Duration::from_secs(3600);
 /// Time for the client to close first after the last answer before a stop. Closing a socket with
 /// unread bytes would reset the connection, and the client might lose that answer.
 const CLOSE_LINGER: Duration = Duration::from_millis(500);
@@ -74,7 +76,7 @@ struct Connection {
     /// Requests that may make a long answer when they are polled.
     long_answers: InFlightRequests,
     deferred: Option<Box<DeferredRequest>>,
-    /// The next frame waits for this, so that other connections run first.
+    /// No frame is served and no request is polled until this ends, so that other connections run first.
     worker_turn: Option<WorkerTurn>,
     /// Jobs above `TransportLimits::blocking_per_connection_max`.
     blocking_waiting: VecDeque<(ResponseContext, BlockingJob)>,
@@ -107,9 +109,9 @@ struct Connection {
 }
 
 // An idle connection costs little more than this.
-const _: () = assert!(size_of::<Connection>() <= 608);
+const _: () = assert!(size_of::<Connection>() <= 664);
 
-/// A request that waits for memory for its answer, or for files from the disk.
+/// A request that waits for memory for its answer, for files from the disk, or after that for a turn.
 /// The connection serves no later request meanwhile.
 struct DeferredRequest {
     ticket: ResponseContext,
@@ -245,6 +247,7 @@ impl Connection {
     fn poll(&mut self, cx: &mut Context<'_>, timer: Pin<&mut Sleep>) -> Poll<CloseReason> {
         let now = Instant::now();
         self.link().register(cx.waker());
+        self.begin_time_slice(cx, now);
         let mut end = match self.go_rounds(cx, now) {
             Ok(true) => {
                 cx.waker().wake_by_ref();
@@ -281,6 +284,7 @@ impl Connection {
             };
             // After serving, because a future must be polled once before it can wake the task.
             self.drive_under_way(cx);
+            self.end_time_slice_if_cut(cx);
             let (was_full, are_left) =
                 (self.answers_full(), matches!(served, Ok(ServeBufferResult::LimitReached)));
             let wrote = self.poll_write(cx);
@@ -368,14 +372,14 @@ impl Connection {
     }
 
     fn drive_under_way(&mut self, cx: &mut Context<'_>) {
-        loop {
+        while self.worker_turn.is_none() {
             self.start_blocking(cx);
-            let mut next = self.under_way.poll_next(cx);
+            let mut next = self.under_way.poll_next(cx, &mut self.tally.futures);
             if !matches!(next, Poll::Ready(Some(_)))
                 && !self.long_answers.is_empty()
                 && self.has_turn(cx)
             {
-                next = self.long_answers.poll_next(cx);
+                next = self.long_answers.poll_next(cx, &mut self.tally.futures);
             }
             let Poll::Ready(Some(finished)) = next else { return };
             let FinishedRequest { ticket, was_blocking, outcome, lease } = finished;
@@ -417,7 +421,6 @@ impl Connection {
             }
             self.other_expected = false;
         }
-        self.worker_turn.take_if(|turn| turn.as_mut().poll(cx).is_ready());
         if let Some(deferred) = self.deferred.take() {
             self.resume(cx, deferred, wall_now);
         }
@@ -429,7 +432,8 @@ impl Connection {
         // turn.
         let ahead_max = self.tally.bytes_out + self.limits().answer_bytes_queued_max as u64;
         while !self.answers_full() && !self.requests_full() && self.tally.bytes_out < ahead_max {
-            if self.waits_for_worker(cx, now) {
+            let has_frame = (1..=self.read.bytes.len()).contains(&self.frame_len());
+            if has_frame && !self.tally.frames.has_time() {
                 break;
             }
             let before = self.read.bytes.len();
@@ -438,7 +442,7 @@ impl Connection {
                 self.count_drip(now);
                 return Ok(ServeBufferResult::Served);
             };
-            self.tally.is_timed |= is_crowded;
+            self.tally.frames.is_used |= is_crowded;
             self.read.shared = true;
             self.last_progress = now;
             self.dripped = 0;
@@ -492,19 +496,23 @@ impl Connection {
         Ok(ServeBufferResult::LimitReached)
     }
 
-    /// Returns true if the next frame must let other connections run first.
-    fn waits_for_worker(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
-        let (shared, owner) = (self.shared(), || self.link().holder());
-        let is_due = if self.tally.is_timed {
-            now.elapsed() > TIME_SLICE
-        } else {
-            self.tally.requests == 0 && shared.worker_time.needs_turn(owner, now)
-        };
-        if is_due && shared.is_server && (1..=self.read.bytes.len()).contains(&self.frame_len()) {
-            let mut turn = shared.worker_time.turn(owner());
-            self.worker_turn = turn.as_mut().poll(cx).is_pending().then_some(turn);
+    fn begin_time_slice(&mut self, cx: &mut Context<'_>, now: Instant) {
+        self.worker_turn.take_if(|turn| turn.as_mut().poll(cx).is_ready());
+        let shared = self.shared();
+        let len = if shared.is_server { TIME_SLICE } else { UNLIMITED_TIME_SLICE };
+        let may_run = !shared.worker_time.needs_turn(|| self.link().holder(), now);
+        self.tally.frames.end = may_run.then(|| now + len);
+        self.tally.futures.end = may_run.then(|| now + 2 * len);
+        self.tally.was_anonymous = !self.link().has_user();
+    }
+
+    fn end_time_slice_if_cut(&mut self, cx: &mut Context<'_>) {
+        if self.worker_turn.is_none() && (self.tally.frames.was_cut || self.tally.futures.was_cut) {
+            let mut turn = self.shared().worker_time.turn(self.link().holder());
+            let first_poll = turn.as_mut().poll(cx);
+            debug_assert!(first_poll.is_pending(), "a turn yields at least once");
+            self.worker_turn = Some(turn);
         }
-        self.worker_turn.is_some()
     }
 
     fn start_prefetch(&self, request: &Command) -> Option<oneshot::Receiver<JobAdmission>> {
@@ -532,7 +540,10 @@ impl Connection {
             return self.answer(&next.ticket, overloaded.refusal(&self.shared().metrics));
         }
         next.prefetch.take_if(|_| prefetched.is_some_and(|it| it.is_ready()));
-        if next.prefetch.is_some() || next.ticket.waits_for_turn() && !self.has_turn(cx) {
+        if next.prefetch.is_some()
+            || !self.tally.frames.has_time()
+            || next.ticket.waits_for_turn() && !self.has_turn(cx)
+        {
             self.deferred = Some(next);
         } else {
             self.memory.release(&next.ticket);
@@ -646,7 +657,7 @@ impl Connection {
     fn serve(&mut self, ticket: ResponseContext, request: Command, wall_now: Millis) {
         self.served_in_round = true;
         self.tally.requests += 1;
-        self.tally.is_timed |= !ticket.has(RequestFlag::Cheap);
+        self.tally.frames.is_used |= !ticket.has(RequestFlag::Cheap);
         if ticket.is_pop() && self.socket.has_peer_closed() {
             let why = "this pop takes no messages, because its client has closed the connection";
             return self.answer(&ticket, Command::error(ResponseCode::SystemError, why));

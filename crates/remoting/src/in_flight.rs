@@ -1,5 +1,6 @@
 //! Requests that are answered later.
 
+use std::cell::Cell;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
@@ -15,6 +16,12 @@ use tokio::time::Instant;
 
 use crate::pool::MemoryLease;
 use crate::read_buffer::ReadBatch;
+use crate::worker_time::TimeSlice;
+
+thread_local! {
+    /// Set during [`InFlightRequests::poll_next`], because the library polls many requests in one call.
+    static SLICE: Cell<Option<TimeSlice>> = const { Cell::new(None) };
+}
 
 /// Requests of one connection. An empty set needs no memory until its first use, because many
 /// connections never wait for anything.
@@ -70,8 +77,17 @@ impl InFlightRequests {
         });
     }
 
-    pub(crate) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<FinishedRequest>> {
-        self.0.as_mut().map_or(Poll::Ready(None), |requests| requests.poll_next_unpin(cx))
+    /// Polls requests that are not cheap only while `slice` has time.
+    pub(crate) fn poll_next(
+        &mut self,
+        cx: &mut Context<'_>,
+        slice: &mut TimeSlice,
+    ) -> Poll<Option<FinishedRequest>> {
+        let Some(requests) = &mut self.0 else { return Poll::Ready(None) };
+        SLICE.set(Some(*slice));
+        let next = requests.poll_next_unpin(cx);
+        *slice = SLICE.take().unwrap_or(*slice);
+        next
     }
 }
 
@@ -175,6 +191,18 @@ impl InFlightRequest {
         matches!(self.work, PendingResponse::Blocking(_))
     }
 
+    /// Returns false if the time slice of the connection is over.
+    fn may_run(&self) -> bool {
+        let is_cheap = || self.ticket.as_ref().is_some_and(|it| it.has(RequestFlag::Cheap));
+        let Some(mut slice) = SLICE.get().filter(|_| !self.is_job() && !is_cheap()) else {
+            return true;
+        };
+        let has_time = slice.has_time();
+        slice.is_used |= has_time;
+        SLICE.set(Some(slice));
+        has_time
+    }
+
     /// Clients often close their connection right after a one-way send or commit.
     fn outlives_connection(&self) -> bool {
         self.ticket.as_ref().is_some_and(|it| it.one_way && it.has(RequestFlag::ShortAnswer))
@@ -185,6 +213,10 @@ impl Future for InFlightRequest {
     type Output = FinishedRequest;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<FinishedRequest> {
+        if !self.may_run() {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
         let mut lease = None;
         let (was_blocking, outcome) = match &mut self.work {
             PendingResponse::Later(future) => {

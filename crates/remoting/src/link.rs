@@ -94,6 +94,10 @@ pub(crate) struct OutgoingWork {
 }
 
 impl ConnectionHandle {
+    pub(crate) fn has_user(&self) -> bool {
+        self.user.get().is_some()
+    }
+
     pub(crate) fn new(
         id: ConnectionId,
         remote_addr: SocketAddr,

@@ -36,6 +36,25 @@ const CLEANUP_LEN: usize = 64;
 /// Ends when a connection may serve requests for another time slice.
 pub(crate) type WorkerTurn = Pin<Box<dyn Future<Output = ()> + Send>>;
 
+/// The time for costly work in one wake-up of a connection.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct TimeSlice {
+    /// `None` if the connection needs a turn first.
+    pub end: Option<Instant>,
+    /// True if costly work has run, so the wake-up counts.
+    pub is_used: bool,
+    /// True if work is left, so the connection must ask for a turn.
+    pub was_cut: bool,
+}
+
+impl TimeSlice {
+    /// Returns false if the next piece of work must wait. Reads the clock only after costly work.
+    pub(crate) fn has_time(&mut self) -> bool {
+        self.was_cut |= self.end.is_none_or(|end| self.is_used && Instant::now() > end);
+        !self.was_cut
+    }
+}
+
 /// The time that the clients of one port have used.
 pub struct WorkerTime {
     debts: Arc<Debts>,
@@ -125,7 +144,8 @@ impl WorkerTime {
             all.retain(|_, debt| debt.paid_at > start);
         }
         let debt = all.entry(owner).or_insert(Debt { paid_at: start, since_turn: Duration::ZERO });
-        debt.paid_at = (start.max(debt.paid_at) + time * DEBT_PER_TIME).min(start + time + DEBT_MAX);
+        debt.paid_at =
+            (start.max(debt.paid_at) + time * DEBT_PER_TIME).min(start + time + DEBT_MAX);
         debt.since_turn += time;
         self.debts.all_paid_at.fetch_max(self.debts.millis(debt.paid_at), Relaxed);
     }

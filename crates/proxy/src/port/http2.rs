@@ -14,7 +14,7 @@ use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Response};
 use http_body::{Body, Frame};
-use skua_grpc::delivers_messages;
+use skua_grpc::{delivers_messages, is_long_lived};
 use skua_protocol::memory::MemoryBudget;
 use skua_protocol::quota::keeping;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -109,7 +109,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> CallSource for Http2Connection<S> {
                 Ok(call) => {
                     let flow = Arc::new(body.flow_control().clone());
                     self.bodies.push(Arc::downgrade(&flow));
-                    let body = Http2RequestBody { stream: body, _flow: flow };
+                    let is_long_lived = is_long_lived(head.uri.path());
+                    let body = Http2RequestBody {
+                        stream: body,
+                        _flow: flow,
+                        is_long_lived,
+                        must_yield: false,
+                    };
                     calls.push_back(AcceptedCall { head, body, respond, call });
                 }
                 Err(_) if Arc::strong_count(&self.refusals) > UNREAD_REJECTIONS_MAX => {
@@ -151,6 +157,9 @@ pub(crate) struct Http2RequestBody {
     stream: RecvStream,
     /// See [`Http2Connection::count_unread`].
     _flow: Arc<FlowControl>,
+    /// Such a body has any number of messages, so its reader lets other tasks run after each frame.
+    is_long_lived: bool,
+    must_yield: bool,
 }
 
 impl Body for Http2RequestBody {
@@ -161,7 +170,12 @@ impl Body for Http2RequestBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
+        if std::mem::take(&mut self.must_yield) {
+            context.waker().wake_by_ref();
+            return Poll::Pending;
+        }
         let Some(data) = ready!(self.stream.poll_data(context)?) else { return Poll::Ready(None) };
+        self.must_yield = self.is_long_lived;
         // It fails only if the stream has ended, and then the window does not matter.
         let _ = self.stream.flow_control().release_capacity(data.len());
         Poll::Ready(Some(Ok(Frame::data(data))))

@@ -18,14 +18,14 @@ use skua_acl::AuthThrottle;
 use skua_grpc::{CallMemory, MemoryReservation, Reply, RetainedBytes};
 use skua_protocol::memory::MemoryBudget;
 use skua_protocol::quota::{FairQuota, QuotaOwner, QuotaPermit, QuotaUsage, evict, room};
-use skua_protocol::service::ConnectionId;
+use skua_protocol::service::{BoxFuture, ConnectionId};
 use skua_protocol::sync::lock;
 use skua_remoting::connection_memory::{ConnectionPermit, Evictable, HTTP2_CONNECTION_BYTES};
-use skua_remoting::descriptors;
 use skua_remoting::pool::{
     BlockedOn, ConnectionStalled, MemoryLease, MemoryPool, MemoryPools, SMALL_REQUEST_LEN_MAX,
     StallDetector,
 };
+use skua_remoting::{WorkerTime, descriptors};
 use tokio::sync::Notify;
 use tokio::time::{Instant, Sleep, sleep};
 use tonic::Status;
@@ -64,6 +64,7 @@ pub(crate) struct ConnectionTable {
     trials: AuthThrottle,
     /// The bytes of [`WorkReservation`]. They count by user, because they may stay after their connection is closed.
     work: FairQuota,
+    pub(crate) worker_time: WorkerTime,
 }
 
 pub(crate) struct Connection {
@@ -110,6 +111,7 @@ impl ConnectionTable {
             refused: Mutex::default(),
             trials: AuthThrottle::default(),
             work: FairQuota::default(),
+            worker_time: WorkerTime::default(),
         })
     }
 
@@ -446,6 +448,11 @@ impl CallMemory for CallReservation {
 
     fn of_request(&self) -> MemoryReservation {
         Box::new(lock(&self.request).clone())
+    }
+
+    fn with_time_of(self: Arc<Self>, mut task: BoxFuture<()>) -> BoxFuture<()> {
+        let of = self.of.clone();
+        Box::pin(async move { of.all.worker_time.share(|| of.holder(), Pin::new(&mut task)).await })
     }
 }
 

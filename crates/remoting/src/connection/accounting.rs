@@ -1,12 +1,14 @@
 //! Compares the load of a connection with its limits, and reports it to the metrics.
 
 use skua_protocol::RequestCode;
+use skua_protocol::quota::QuotaOwner;
 use skua_protocol::sync::lock;
 use tokio::time::Instant;
 
 use super::Connection;
 use super::memory::MemoryUsage;
 use crate::in_flight::ResponseContext;
+use crate::worker_time::TimeSlice;
 use crate::{PROGRESS_BYTES, RemotingMetrics, RequestMetricKey};
 
 /// Counts of one wake-up, added to the shared metrics at its end.
@@ -16,8 +18,11 @@ pub(super) struct LocalCounters {
     pub answers: u64,
     pub bytes_in: u64,
     pub bytes_out: u64,
-    /// True if the time of this wake-up counts as [`WorkerTime`](crate::worker_time::WorkerTime).
-    pub is_timed: bool,
+    /// The time for new requests, and the time for those in flight. Neither can starve the other.
+    pub frames: TimeSlice,
+    pub futures: TimeSlice,
+    /// True if no signature had shown the user when this wake-up began.
+    pub was_anonymous: bool,
     /// The values that this connection last added to the gauges.
     pub in_flight_shown: u64,
     buffered_shown: u64,
@@ -109,8 +114,13 @@ impl Connection {
             LocalCounters { buffered_shown, ..LocalCounters::default() },
         );
         self.count_series(tally.series);
-        if tally.is_timed {
-            self.shared().worker_time.count(|| self.peer.holder(), now);
+        if self.shared().is_server && (tally.frames.is_used || tally.futures.is_used) {
+            let worker_time = &self.shared().worker_time;
+            worker_time.count(|| self.peer.holder(), now);
+            // Each new connection of a user would else have one time slice without a turn.
+            if tally.was_anonymous && self.link().has_user() {
+                worker_time.count(|| QuotaOwner::at(self.peer.remote_addr().ip()), now);
+            }
         }
         let in_flight = self.requests_in_flight() as u64;
         let metrics = self.metrics();

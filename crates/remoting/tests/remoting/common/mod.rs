@@ -53,12 +53,16 @@ pub(crate) const COLD: i32 = 10_015;
 pub(crate) const COSTLY: i32 = 10_016;
 /// Like [`COSTLY`], but the server takes it for a cheap request.
 pub(crate) const COSTLY_SEND: i32 = RequestCode::SendReplyMessage as i32;
+/// Like [`COSTLY`], but in the future of its answer, which never ends.
+pub(crate) const COSTLY_LATER: i32 = 10_017;
 
 const HOLD_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub(crate) struct TestService {
     pub one_way: AtomicU64,
+    /// The costly requests that have held a thread.
+    pub costly: AtomicU64,
     /// Requests since the end of the last round.
     pub in_round: AtomicU64,
     pub closed: Mutex<Vec<ConnectionId>>,
@@ -95,6 +99,11 @@ impl TestService {
         assert!(!time.timed_out(), "the test never let go");
     }
 
+    fn do_costly_work(&self) {
+        std::thread::sleep(Duration::from_millis(2));
+        self.costly.fetch_add(1, SeqCst);
+    }
+
     fn park(&self, opaque: i32) -> oneshot::Receiver<()> {
         let (release, released) = oneshot::channel();
         self.parked.lock().expect("no test panics with it").insert(opaque, release);
@@ -117,9 +126,13 @@ impl Service for TestService {
         match request.code {
             ECHO | COLD => ServiceOutcome::Reply(Command::success().with_body(body)),
             COSTLY | COSTLY_SEND => {
-                std::thread::sleep(Duration::from_millis(2));
+                self.do_costly_work();
                 ServiceOutcome::Reply(Command::success())
             }
+            COSTLY_LATER => ServiceOutcome::Later(Box::pin(async move {
+                self.do_costly_work();
+                std::future::pending().await
+            })),
             PARK | PARK_SEND => {
                 let released = self.park(request.opaque);
                 ServiceOutcome::Later(Box::pin(async move {
