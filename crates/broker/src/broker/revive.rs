@@ -456,7 +456,7 @@ impl PopReviver<'_> {
     }
 
     fn count_pending(&self) {
-        let pending = self.pop.revivals.iter().map(|revival| lock(revival).pending()).sum();
+        let pending = self.pop.revivals.iter().map(|revival| lock(revival).weight()).sum();
         self.pop.pending.store(pending, Ordering::Relaxed);
     }
 

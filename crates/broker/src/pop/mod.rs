@@ -48,7 +48,7 @@ pub(crate) struct PopState {
     pub revive_topic: String,
     /// The state of each revive queue, by its id.
     pub revivals: Box<[Mutex<ReviveQueueState>]>,
-    /// Check points that were pending in all queues after the last round.
+    /// Check points that were pending in all queues after the last round. Those with long names count as several.
     pub pending: AtomicUsize,
     /// When the revive topic is read next, if it has new entries.
     pub read_at: WakeupTime,
@@ -136,7 +136,7 @@ impl PopState {
         // No user has more than all together, so usually there is no need to count.
         may_take(whole, taken, taken) || {
             let of_group = |group: &str| {
-                self.revivals.iter().map(|revival| lock(revival).pending_of(group)).sum()
+                self.revivals.iter().map(|revival| lock(revival).weight_of(group)).sum()
             };
             may_take(whole, taken, self.users.used_by(holder, taken, of_group))
         }

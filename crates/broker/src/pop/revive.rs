@@ -21,6 +21,12 @@ use crate::group_queue::GroupQueue;
 const TIMER_GRACE_MS: i64 = 3000;
 /// Check points from Java's timer may arrive this long after they are due.
 const TIMER_LAG_MS_MAX: i64 = 60_000;
+/// See [`CheckPointKey::weight`].
+const NAME_BYTES_PER_WEIGHT: usize = 256;
+/// The memory of a shared name besides its text.
+const NAME_OVERHEAD_BYTES: usize = 64;
+/// Unused names stay while all names have fewer bytes.
+const SWEPT_NAME_BYTES_MIN: usize = 64 << 10;
 
 /// The name of a check point. Acknowledgements have the same name.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -34,6 +40,12 @@ pub(crate) struct CheckPointKey {
 }
 
 impl CheckPointKey {
+    /// An entry counts as so many against the limits. That is 1 with usual names, but clients can invent
+    /// receipts with long ones.
+    fn weight(&self) -> usize {
+        1 + (self.group.len() + self.broker.len()) / NAME_BYTES_PER_WEIGHT
+    }
+
     /// An acknowledgement with this name. The caller sets its offsets.
     pub(crate) fn ack(&self) -> Ack {
         Ack {
@@ -97,6 +109,8 @@ struct EarlyAcks {
     /// These offsets, by the name of the check point and by the acknowledged messages.
     by_key: HashMap<CheckPointKey, BTreeMap<Vec<i64>, i64>>,
     by_end: BTreeSet<(Millis, i64)>,
+    /// The [weight](CheckPointKey::weight) of all, and that of each group.
+    weight: u64,
     groups: HashMap<Arc<str>, u64>,
 }
 
@@ -111,10 +125,12 @@ impl EarlyAcks {
             self.remove(old);
         }
         let of_group = self.groups.get(&early.key.group).copied().unwrap_or(0);
-        if !may_take(most, self.all.len() as u64, of_group) {
+        if !may_take(most, self.weight, of_group) {
             return;
         }
-        self.groups.insert(early.key.group.clone(), of_group + 1);
+        let weight = early.key.weight() as u64;
+        self.weight += weight;
+        self.groups.insert(early.key.group.clone(), of_group + weight);
         let of_key = self.by_key.entry(early.key.clone()).or_default();
         of_key.insert(early.offsets.clone(), revive_offset);
         self.by_end.insert((early.until, revive_offset));
@@ -130,8 +146,10 @@ impl EarlyAcks {
                 self.by_key.remove(&early.key);
             }
         }
+        let weight = early.key.weight() as u64;
+        self.weight -= weight;
         if let Some(count) = self.groups.get_mut(&early.key.group) {
-            *count -= 1;
+            *count -= weight;
             if *count == 0 {
                 self.groups.remove(&early.key.group);
             }
@@ -244,14 +262,16 @@ pub(crate) struct ReviveQueueState {
     latest_pop_time: i64,
     /// The number of messages that were popped and neither acknowledged nor stored again.
     in_flight: HashMap<PoppedQueue, usize>,
-    /// The number of pending check points, by group.
+    /// The [weight](CheckPointKey::weight) of all pending check points, and that of each group.
+    weight: usize,
     groups: HashMap<Arc<str>, usize>,
     early: EarlyAcks,
     /// The most entries of `early`.
     early_max: u64,
     names: HashSet<Arc<str>>,
-    /// The number of names at which unused ones are removed.
-    names_max: usize,
+    name_bytes: usize,
+    /// The `name_bytes` at which unused names are removed.
+    name_bytes_max: usize,
 }
 
 impl ReviveQueueState {
@@ -273,8 +293,13 @@ impl ReviveQueueState {
         self.pending.len()
     }
 
-    /// The number of pending check points of a group.
-    pub(crate) fn pending_of(&self, group: &str) -> usize {
+    /// The [weight](CheckPointKey::weight) of the pending check points.
+    pub(crate) fn weight(&self) -> usize {
+        self.weight
+    }
+
+    /// The part of that weight that a group has.
+    pub(crate) fn weight_of(&self, group: &str) -> usize {
         self.groups.get(group).copied().unwrap_or(0)
     }
 
@@ -327,10 +352,13 @@ impl ReviveQueueState {
         if let Some(known) = self.names.get(name) {
             return known.clone();
         }
-        if self.names.len() >= self.names_max {
+        let bytes = |name: &str| name.len() + NAME_OVERHEAD_BYTES;
+        if self.name_bytes >= self.name_bytes_max {
             self.names.retain(|name| Arc::strong_count(name) > 1);
-            self.names_max = (self.names.len() * 2).max(1024);
+            self.name_bytes = self.names.iter().map(|name| bytes(name)).sum();
+            self.name_bytes_max = (self.name_bytes * 2).max(SWEPT_NAME_BYTES_MIN);
         }
+        self.name_bytes += bytes(name);
         let name: Arc<str> = name.into();
         self.names.insert(name.clone());
         name
@@ -396,7 +424,8 @@ impl ReviveQueueState {
             return;
         }
         *self.in_flight.entry(pending.queue_key()).or_default() += pending.open().count();
-        *self.groups.entry(pending.key.group.clone()).or_default() += 1;
+        self.weight += pending.key.weight();
+        *self.groups.entry(pending.key.group.clone()).or_default() += pending.key.weight();
         self.latest_pop_time = self.latest_pop_time.max(pending.key.pop_time);
         self.by_key.insert(pending.key.clone(), revive_offset);
         self.by_due.insert(revive_offset, &pending);
@@ -487,8 +516,9 @@ impl ReviveQueueState {
             self.by_key.remove(&pending.key);
         }
         self.leave_flight(&pending.queue_key(), pending.open().count());
+        self.weight -= pending.key.weight();
         if let Some(count) = self.groups.get_mut(&pending.key.group) {
-            *count -= 1;
+            *count -= pending.key.weight();
             if *count == 0 {
                 self.groups.remove(&pending.key.group);
             }
@@ -658,6 +688,29 @@ mod tests {
         };
         assert_eq!([note(0, 4096), note(1, 32)], [0, 1]);
         assert!((2..1000).all(|at| note(at, 1) <= 100));
+    }
+
+    #[test]
+    fn long_invented_names_count_and_do_not_stay() {
+        let mut revival = ReviveQueueState::new(0, 100);
+        let stored = |entry| Some(StoredReviveEntry { entry, from_timer: false });
+        for at in 0..4000 {
+            let key = GroupQueue { topic: "T", group: "g", queue: 0 };
+            let check_point = CheckPoint::of(&at.to_string(), key, 0, &[0], 1000, 500);
+            revival.note(at, stored(ReviveEntry::CheckPoint(check_point)));
+        }
+        for at in 4000..8000 {
+            let (broker_name, invisible_time) = (format!("{at:1024}"), Some(500));
+            let ack = Ack { broker_name, invisible_time, ..Ack::default() };
+            revival.note(at, stored(ReviveEntry::Ack(ack)));
+            assert!(revival.names.len() < 5000 && revival.early.all.len() <= 20, "at {at}");
+        }
+        let key = GroupQueue { topic: "T", group: "h", queue: 0 };
+        let check_point = CheckPoint::of(&"b".repeat(1024), key, 0, &[0], 1000, 500);
+        revival.note(8000, stored(ReviveEntry::CheckPoint(check_point)));
+        assert_eq!((revival.weight(), revival.weight_of("h")), (4005, 5));
+        revival.finish(8000, 0);
+        assert_eq!((revival.weight(), revival.weight_of("h")), (4000, 0));
     }
 
     #[test]
