@@ -89,8 +89,8 @@ struct GrpcServerState {
 
 impl GrpcServerState {
     /// Returns `None` if there is no room for the connection.
-    fn enter(&self, remote: SocketAddr, lacks_descriptors: bool) -> Option<OpenConnection> {
-        let place = self.connections.enter(QuotaOwner::at(remote.ip()), lacks_descriptors);
+    fn enter(&self, remote: SocketAddr) -> Option<OpenConnection> {
+        let place = self.connections.enter(QuotaOwner::at(remote.ip()));
         if place.is_none() {
             tracing::debug!(%remote, "gRPC connection refused: limit reached");
             let remark = "the gRPC port has no room for more connections of this address";
@@ -223,7 +223,7 @@ impl GrpcServer {
             let HandoffConnection { stream, read, remote_addr, local_addr } = client;
             let ends =
                 ConnectionAddrs { remote: canonical(remote_addr), local: canonical(local_addr) };
-            let Some(place) = shared.enter(ends.remote, false) else { return };
+            let Some(place) = shared.enter(ends.remote) else { return };
             let (rest, write) = tokio::io::split(stream);
             let stream = tokio::io::join(Cursor::new(read).chain(rest), write);
             let (state, held) = (shared.clone(), place.0.clone());
@@ -327,7 +327,13 @@ async fn accept(listener: TcpListener, shared: Arc<GrpcServerState>) {
                 continue;
             }
         };
-        let Some(place) = shared.enter(remote, descriptors::is_short(&socket)) else { continue };
+        let (holder, all) = (QuotaOwner::at(remote.ip()), &shared.connections.pools.connections);
+        let Some(socket) = descriptors::admit(socket, &holder, all).await else {
+            let remark = descriptors::TOO_FEW_DESCRIPTORS;
+            shared.endpoint.record_refused_connection(remote.ip(), ConnectionFault::Limit, remark);
+            continue;
+        };
+        let Some(place) = shared.enter(remote) else { continue };
         let (state, held) = (shared.clone(), place.0.clone());
         let serving = async move { connection(socket, &state, &held).await };
         watch_over(shared.connections.clone(), place, remote, serving);

@@ -18,6 +18,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Buf;
+use futures_util::future::select;
 use skua_protocol::command::{Command, FLAG_RESPONSE, HeaderCodec};
 use skua_protocol::frame::{self, REQUEST_HEADER_LEN_MAX};
 use skua_protocol::pushes::Outbox;
@@ -220,7 +221,8 @@ fn run(mut connection: Connection) -> impl Future<Output = ()> {
             }
             CloseReason::WrongPort(other) => {
                 let client = connection.peer.remote_addr();
-                Box::pin(other.refuse(&mut connection.socket, client)).await;
+                let refusal = Box::pin(other.refuse(&mut connection.socket, client));
+                select(refusal, connection.registration.link.close_asked()).await;
             }
             CloseReason::OtherProtocol => connection.hand_over(),
             _ => {}

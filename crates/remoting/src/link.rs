@@ -8,7 +8,7 @@ use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
-use std::task::Waker;
+use std::task::{Poll, Waker};
 use std::time::Duration;
 use std::time::SystemTime;
 
@@ -220,6 +220,14 @@ impl ConnectionHandle {
 
     pub(crate) fn register(&self, waker: &Waker) {
         self.waker.register(waker);
+    }
+
+    /// Returns when somebody wants to close the connection.
+    pub(crate) fn close_asked(&self) -> impl Future<Output = ()> + Unpin {
+        std::future::poll_fn(|cx| {
+            self.register(cx.waker());
+            if self.lock().close_asked { Poll::Ready(()) } else { Poll::Pending }
+        })
     }
 
     pub(crate) fn wake(&self) {

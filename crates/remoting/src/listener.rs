@@ -16,7 +16,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 
 use crate::connection;
-use crate::descriptors::{self, ConnectionPurpose, is_reserved};
+use crate::descriptors;
 use crate::proxy_protocol::TrustedProxies;
 use crate::shared::TransportState;
 use crate::tls::{MaybeTlsStream, ServerTls};
@@ -192,7 +192,7 @@ impl Drop for Server {
 
 async fn accept(listener: TcpListener, shared: Arc<TransportState>, local_addr: SocketAddr) {
     // Each problem is logged once, until it is over.
-    let (mut is_refusing, mut is_failing) = (false, false);
+    let (mut refused_at, mut is_failing) = (None, false);
     loop {
         let (socket, remote_addr) = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -208,31 +208,27 @@ async fn accept(listener: TcpListener, shared: Arc<TransportState>, local_addr: 
         };
         is_failing = false;
         let limit = shared.limits.connections_max;
-        let open = shared.metrics.connections_now.load(Relaxed);
-        let is_short = is_reserved(&socket, ConnectionPurpose::Clients);
         let holder = QuotaOwner::at(remote_addr.ip());
-        if is_short && !shared.limits.pools.connections.make_room(&holder)
-            || open >= limit as u64 && !shared.make_room(&holder)
-        {
+        let socket = descriptors::admit(socket, &holder, &shared.limits.pools.connections).await;
+        let (open, is_short) = (shared.metrics.connections_now.load(Relaxed), socket.is_none());
+        let Some(socket) = socket.filter(|_| open < limit as u64 || shared.make_room(&holder)) else {
             RemotingMetrics::add(&shared.metrics.connections_refused, 1);
             let remark = if is_short {
-                "the process has too few file descriptors left, and this address has most connections"
+                descriptors::TOO_FEW_DESCRIPTORS
             } else {
                 "the port has no room for more connections, and this address has most of them"
             };
             let refused =
                 RefusedRequest::connection(remote_addr.ip(), ConnectionFault::Limit, remark);
             shared.refusals.record(refused);
-            if !std::mem::replace(&mut is_refusing, true) {
+            if refused_at.replace(open).is_none() {
                 let open_files_max = descriptors::max();
                 skua_coverage::warn!(%local_addr, %remote_addr, open, limit, open_files_max, "connection refused: limit reached");
             }
             continue;
-        }
+        };
         // The problem is over when a sixteenth of all connections has closed, not after one.
-        if !is_short && open < (limit - limit / 16) as u64 {
-            is_refusing = false;
-        }
+        refused_at.take_if(|then| open < *then - *then / 16);
         RemotingMetrics::add(&shared.metrics.connections_accepted, 1);
         start(&shared, socket, remote_addr);
     }

@@ -57,7 +57,7 @@ pub(crate) struct ConnectionTable {
     /// Calls that have not ended.
     calls: AtomicU64,
     budget: MemoryBudget,
-    pools: MemoryPools,
+    pub(crate) pools: MemoryPools,
     started: Instant,
     /// The holder of the most connections when there was no place, and until when this counts.
     refused: Mutex<Option<(u64, QuotaOwner)>>,
@@ -130,15 +130,7 @@ impl ConnectionTable {
     }
 
     /// A new connection. `None` if there is no place and nobody has more connections than this client.
-    /// `is_short` means that the process has few descriptors left.
-    pub(crate) fn enter(
-        self: &Arc<Self>,
-        holder: QuotaOwner,
-        is_short: bool,
-    ) -> Option<OpenConnection> {
-        if is_short && !self.pools.connections.make_room(&holder) {
-            return None;
-        }
+    pub(crate) fn enter(self: &Arc<Self>, holder: QuotaOwner) -> Option<OpenConnection> {
         let now = self.clock();
         let mut open = lock(&self.open);
         // Half the descriptors are for the other ports and for files.

@@ -47,7 +47,7 @@ fn poll(request: &mut MeteredRequestBody<Begun>) -> Poll<Result<(), String>> {
 async fn requests_wait_for_memory_and_those_that_do_not_end_give_way() {
     let all = connections();
     let [stranger, other, neighbor] =
-        [1, 1, 2].map(|last| all.enter(at(last), false).expect("a place"));
+        [1, 1, 2].map(|last| all.enter(at(last)).expect("a place"));
     let mut silent = request(&stranger, 8 << 20);
     assert_eq!(poll(&mut silent), Poll::Ready(Ok(())));
     assert_eq!(
@@ -76,7 +76,7 @@ async fn requests_wait_for_memory_and_those_that_do_not_end_give_way() {
 #[tokio::test]
 async fn the_client_with_most_calls_is_refused_and_closed() {
     let all = connections();
-    let [other, stranger] = [1, 2].map(|last| all.enter(at(last), false).expect("a place"));
+    let [other, stranger] = [1, 2].map(|last| all.enter(at(last)).expect("a place"));
     let calls: Vec<_> = std::iter::from_fn(|| stranger.0.call(&HeaderMap::new()).ok()).collect();
     assert_eq!(calls.len() as u64 * CALL_OVERHEAD_BYTES, 8 << 20);
     let _own = [call(&other), call(&other)];
@@ -90,7 +90,7 @@ async fn work_that_outlives_its_call_and_its_connection_stays_counted() {
     let all = connections();
     let mut left = Vec::new();
     loop {
-        let place = all.enter(at(1), false).expect("a place");
+        let place = all.enter(at(1)).expect("a place");
         let mut request = request(&place, 5_000);
         assert_eq!(poll(&mut request), Poll::Ready(Ok(())));
         let Ok(work) = request.call.reserve(1 << 20) else { break };
@@ -99,7 +99,7 @@ async fn work_that_outlives_its_call_and_its_connection_stays_counted() {
         left.push((work, kept));
     }
     assert_eq!((left.len(), all.pools.long_requests.held()), (7, 7 * 5_000));
-    let other = all.enter(at(2), false).expect("a place");
+    let other = all.enter(at(2)).expect("a place");
     assert!(call(&other).reserve(100_000).is_ok(), "another user has room");
     drop(left);
     assert!(all.pools.all().iter().all(|pool| pool.held() == 0));
@@ -108,7 +108,7 @@ async fn work_that_outlives_its_call_and_its_connection_stays_counted() {
 #[test]
 fn messages_count_while_their_answer_waits_for_the_next_one() {
     let all = connections();
-    let place = all.enter(at(1), false).expect("a place");
+    let place = all.enter(at(1)).expect("a place");
     let mut answer =
         StreamingResponseBody::new(Begun(Some(0)), call(&place), 1 << 20).with_messages(true);
     let context = &mut Context::from_waker(Waker::noop());
@@ -120,7 +120,7 @@ fn messages_count_while_their_answer_waits_for_the_next_one() {
 fn messages_are_not_read_while_unread_answers_fill_their_pool() {
     let all = connections();
     let [slow, other, neighbor] =
-        [1, 1, 2].map(|last| all.enter(at(last), false).expect("a place"));
+        [1, 1, 2].map(|last| all.enter(at(last)).expect("a place"));
     let context = &mut Context::from_waker(Waker::noop());
     let answer = UnreadBytes::new(&slow.0, 8 << 20);
     assert!(
@@ -150,7 +150,7 @@ fn messages_are_found_in_any_parts_of_a_body() {
 #[test]
 fn calls_wait_while_answers_are_unread() {
     let all = connections();
-    let place = all.enter(at(1), false).expect("a place");
+    let place = all.enter(at(1)).expect("a place");
     let context = &mut Context::from_waker(Waker::noop());
     let answer = UnreadBytes::new(&place.0, 2 << 20);
     let mut waits = pin!(place.0.caught_up());
