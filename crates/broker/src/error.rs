@@ -358,7 +358,7 @@ pub(crate) enum RequestError {
         "[OVERLOAD]system busy, {flow}: {pending} check points are pending, the limit is {limit}",
         flow = FLOW_CONTROL_REMARK
     )]
-    TooManyCheckPoints { pending: usize, limit: usize },
+    TooManyCheckPoints { pending: u64, limit: u64 },
     #[error("the topic[{0}] peeking message is forbidden")]
     TopicNotPeekable(String),
     #[error(
@@ -433,6 +433,10 @@ pub(crate) enum RequestError {
     UsersTooLong { len: usize },
     #[error("`{0}` is not a set of offsets")]
     BitSet(String),
+    #[error(
+        "an acknowledgement names {count} messages, but one pop gets at most {limit} from a queue"
+    )]
+    AckTooLarge { count: usize, limit: usize },
     #[error("retry topic is not allowed to set mode")]
     RetryTopicMode,
     #[error("subscription group does not exist")]

@@ -33,7 +33,7 @@ use crate::pop::record::{
     is_retried_for_other, offset_in, revived_properties,
 };
 use crate::pop::resume::{ResumeMarker, ResumeOffsets};
-use crate::pop::revive::{DueMessages, PoppedQueue, ReviveQueueState};
+use crate::pop::revive::{DueMessages, PoppedQueue, ReviveQueueState, weight};
 use crate::pop::{PopRecovery, PopState};
 use crate::role::RoleState;
 use crate::runtime::ScheduledTaskKind;
@@ -99,11 +99,17 @@ impl PopReviver<'_> {
         now: Millis,
     ) -> Result<(), AppendError> {
         self.append_with(revive_queue, entries, now, |records| {
-            if on_connection {
-                self.store.append_batch_only(records, now).map(drop)
+            let receipts = if on_connection {
+                self.store.append_batch_only(records, now)?
             } else {
-                self.store.append_batch(records, now).map(drop)
+                self.store.append_batch(records, now)?
+            };
+            for (entry, receipt) in entries.iter().zip(receipts) {
+                if let ReviveEntry::CheckPoint(CheckPoint { group, broker_name, .. }) = entry {
+                    lock(&self.pop.unread).add(receipt.end, group, weight(group, broker_name));
+                }
             }
+            Ok(())
         })
     }
 
@@ -137,6 +143,7 @@ impl PopReviver<'_> {
         self.pop.is_recovered.store(false, Ordering::SeqCst);
         *lock(&self.pop.barrier) = None;
         *lock(&self.pop.unconfirmed) = None;
+        *lock(&self.pop.unread) = <_>::default();
         for (queue, revival) in (0..).zip(&self.pop.revivals) {
             *lock(revival) = self.unread_revival(queue);
         }
@@ -403,14 +410,17 @@ impl PopReviver<'_> {
         self.pop.read_at.clear();
         // An acknowledgement counts if it was stored before the message was due.
         let (end, time) = barrier.unwrap_or((self.store.appended(), now));
-        let (mut readable, mut has_all) = (self.store.dispatched() >= end, true);
+        let (mut read_until, mut has_all) = (self.store.dispatched(), true);
         for (queue, revival) in (0..).zip(&self.pop.revivals) {
             let mut revival = lock(revival);
             if !self.read_into(&mut revival, queue, READS_PER_STEP, |_| {}) {
                 has_all = false;
-                readable &= revival.read_until >= end;
+                read_until = read_until.min(revival.read_until);
             }
         }
+        let readable = read_until >= end;
+        self.count_pending();
+        lock(&self.pop.unread).remove_until(read_until);
         if due {
             self.commit_settled(now);
         }
@@ -432,7 +442,6 @@ impl PopReviver<'_> {
         } else {
             // A deletion must find every retry topic that has messages of its topic.
             let Some(deletion) = try_lock(self.running_deletion) else {
-                self.count_pending();
                 return earlier(next, Some(now.plus(READ_DELAY_MS)));
             };
             *lock(&self.pop.barrier) = None;

@@ -175,6 +175,7 @@ impl RequestError {
             | E::ReviveQueue(_)
             | E::RetryKind(_)
             | E::BitSet(_)
+            | E::AckTooLarge { .. }
             | E::Read(_)
             | E::Tiered(_)
             | E::NotFetched(_)

@@ -15,6 +15,7 @@ pub(crate) mod resume;
 pub(crate) mod revive;
 #[cfg(test)]
 mod simulation;
+pub(crate) mod unread;
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
@@ -32,6 +33,7 @@ use crate::group_queue::GroupQueue;
 use crate::group_users::GroupUsers;
 use resume::ResumeOffsets;
 use revive::ReviveQueueState;
+use unread::UnreadCheckPoints;
 
 /// Longest time for which a popped message is invisible. RocketMQ's timer takes no longer delays
 /// (the default of `timerMaxDelaySec`).
@@ -50,6 +52,7 @@ pub(crate) struct PopState {
     pub revivals: Box<[Mutex<ReviveQueueState>]>,
     /// Check points that were pending in all queues after the last round. Those with long names count as several.
     pub pending: AtomicUsize,
+    pub unread: Mutex<UnreadCheckPoints>,
     /// When the revive topic is read next, if it has new entries.
     pub read_at: WakeupTime,
     /// The end of the log when check points were due, and that time. Acknowledgements before this
@@ -84,6 +87,7 @@ impl PopState {
             revivals: (0..revive_queues.max(1)).map(revival).collect(),
             early_acks_max,
             pending: AtomicUsize::new(0),
+            unread: Mutex::default(),
             read_at: WakeupTime::default(),
             barrier: Mutex::new(None),
             unconfirmed: Mutex::new(None),
@@ -124,19 +128,23 @@ impl PopState {
         self.pending.load(Ordering::Relaxed)
     }
 
-    /// The most check points that may be pending now.
-    pub(crate) fn pending_limit(&self) -> usize {
-        table_limit(self.pending_max as u64, self.pending() as u64) as usize
+    /// The check points that count against the limit, and that limit as it is now.
+    pub(crate) fn usage(&self) -> (u64, u64) {
+        // In this order, because a check point is pending before it is removed from the unread ones.
+        let unread = lock(&self.unread).weight();
+        let taken = (unread + self.pending()) as u64;
+        (taken, table_limit(self.pending_max as u64, taken))
     }
 
     /// Whether a user may have one more check point for a group.
     pub(crate) fn has_room(&self, holder: &QuotaOwner, group: &str) -> bool {
-        let (whole, taken) = (self.pending_limit() as u64, self.pending() as u64);
+        let (taken, whole) = self.usage();
         self.users.note(holder, group, whole, taken);
         // No user has more than all together, so usually there is no need to count.
         may_take(whole, taken, taken) || {
             let of_group = |group: &str| {
-                self.revivals.iter().map(|revival| lock(revival).weight_of(group)).sum()
+                let unread = lock(&self.unread).weight_of(group);
+                unread + self.revivals.iter().map(|it| lock(it).weight_of(group)).sum::<usize>()
             };
             may_take(whole, taken, self.users.used_by(holder, taken, of_group))
         }

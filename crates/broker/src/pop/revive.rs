@@ -21,7 +21,7 @@ use crate::group_queue::GroupQueue;
 const TIMER_GRACE_MS: i64 = 3000;
 /// Check points from Java's timer may arrive this long after they are due.
 const TIMER_LAG_MS_MAX: i64 = 60_000;
-/// See [`CheckPointKey::weight`].
+/// See [`weight`].
 const NAME_BYTES_PER_WEIGHT: usize = 256;
 /// The memory of a shared name besides its text.
 const NAME_OVERHEAD_BYTES: usize = 64;
@@ -39,11 +39,15 @@ pub(crate) struct CheckPointKey {
     pub pop_time: i64,
 }
 
+/// An entry counts as so many against the limits. That is 1 with usual names, but clients can invent receipts
+/// with long ones.
+pub(crate) fn weight(group: &str, broker: &str) -> usize {
+    1 + (group.len() + broker.len()) / NAME_BYTES_PER_WEIGHT
+}
+
 impl CheckPointKey {
-    /// An entry counts as so many against the limits. That is 1 with usual names, but clients can invent
-    /// receipts with long ones.
     fn weight(&self) -> usize {
-        1 + (self.group.len() + self.broker.len()) / NAME_BYTES_PER_WEIGHT
+        weight(&self.group, &self.broker)
     }
 
     /// An acknowledgement with this name. The caller sets its offsets.
@@ -109,7 +113,7 @@ struct EarlyAcks {
     /// These offsets, by the name of the check point and by the acknowledged messages.
     by_key: HashMap<CheckPointKey, BTreeMap<Vec<i64>, i64>>,
     by_end: BTreeSet<(Millis, i64)>,
-    /// The [weight](CheckPointKey::weight) of all, and that of each group.
+    /// The [`weight`] of all, and that of each group.
     weight: u64,
     groups: HashMap<Arc<str>, u64>,
 }
@@ -262,7 +266,7 @@ pub(crate) struct ReviveQueueState {
     latest_pop_time: i64,
     /// The number of messages that were popped and neither acknowledged nor stored again.
     in_flight: HashMap<PoppedQueue, usize>,
-    /// The [weight](CheckPointKey::weight) of all pending check points, and that of each group.
+    /// The [`weight`] of all pending check points, and that of each group.
     weight: usize,
     groups: HashMap<Arc<str>, usize>,
     early: EarlyAcks,
@@ -293,7 +297,7 @@ impl ReviveQueueState {
         self.pending.len()
     }
 
-    /// The [weight](CheckPointKey::weight) of the pending check points.
+    /// The [`weight`] of the pending check points.
     pub(crate) fn weight(&self) -> usize {
         self.weight
     }

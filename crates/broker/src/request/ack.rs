@@ -24,7 +24,7 @@ use crate::error::RequestError;
 use crate::group_queue::GroupQueue;
 use crate::pop::order::OrderedAckResult;
 use crate::pop::receipt::{ORDERED_REVIVE_QUEUE_ID, ReceiptHandle, real_topic, shortened};
-use crate::pop::record::{Ack, CheckPoint, ReviveEntry, changed};
+use crate::pop::record::{Ack, CHECK_POINT_MESSAGES_MAX, CheckPoint, ReviveEntry, changed};
 use crate::runtime::ScheduledTaskKind;
 use crate::topic_table::{Topic, queue_id};
 
@@ -234,6 +234,13 @@ fn ack_item(
             ack_ordered(broker, peer, key, offset, item.pop_time, now)?;
         }
         return Ok(());
+    }
+    // Its record would be much longer than the request.
+    if offsets.len() > CHECK_POINT_MESSAGES_MAX {
+        return Err(RequestError::AckTooLarge {
+            count: offsets.len(),
+            limit: CHECK_POINT_MESSAGES_MAX,
+        });
     }
     let ack = Ack {
         offset: -1,

@@ -148,10 +148,8 @@ pub(crate) fn check_room(
     if broker.pop.has_room(holder, group) {
         return Ok(());
     }
-    Err(RequestError::TooManyCheckPoints {
-        pending: broker.pop.pending(),
-        limit: broker.pop.pending_limit(),
-    })
+    let (pending, limit) = broker.pop.usage();
+    Err(RequestError::TooManyCheckPoints { pending, limit })
 }
 
 /// Refuses a time after which nobody would see the message again.

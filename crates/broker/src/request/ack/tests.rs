@@ -128,3 +128,16 @@ fn the_retries_of_a_dead_letter_count_from_zero() {
     });
     assert_eq!(attempts, [1, 1, 2], "the stored dead letter, and two retries");
 }
+
+#[test]
+fn check_points_count_before_the_reviver_has_read_them() {
+    let mut test = with_topic("");
+    test.send("T", 0, "", "a");
+    assert_eq!(bodies(&test.request(&request(1))), ["a"]);
+    assert_eq!((test.broker.pop.pending(), test.broker.pop.usage().0), (0, 1));
+    test.dispatch();
+    test.run_after(100);
+    assert_eq!((test.broker.pop.pending(), test.broker.pop.usage().0), (1, 1));
+    revive_all(&mut test);
+    assert_eq!(test.broker.pop.usage().0, 0);
+}
