@@ -19,7 +19,7 @@ use skua_protocol::body::{
 };
 use skua_protocol::names::{
     CHECK_MAX_TIME_TOPIC, CHECKPOINT_TOPIC, DLQ_PREFIX, DRAIN_GROUP_PREFIX, HALF_TOPIC,
-    LITE_PREFIX, NAME_LEN_MAX, OFFSET_MOVED_TOPIC, PREFIXED_TOPIC_LEN_MAX, REPLY_SUFFIX,
+    LITE_PREFIX, LMQ_PREFIX, NAME_LEN_MAX, OFFSET_MOVED_TOPIC, PREFIXED_TOPIC_LEN_MAX, REPLY_SUFFIX,
     RETRY_PREFIX, SCHEDULE_TOPIC, SELF_TEST_TOPIC, SYSTEM_TOPIC_PREFIX, SYSTEM_TOPIC_PREFIX_UPPER,
     TRACE_DATA_PREFIX, TRACE_TOPIC,
 };
@@ -88,6 +88,14 @@ impl ResourceAccess {
             is_reply || begins(&SYSTEM_PREFIXES) || SYSTEM_TOPICS.contains(&self.name.as_str());
         let is_open_to_senders = self.actions.contains(&Pub) && (is_reply || begins(&TRACE_TOPICS));
         is_system && !is_open_to_senders
+    }
+
+    /// The group in the name of a retry topic of the second form, `%RETRY%group+topic`. Java takes both names
+    /// together as the name of a group, so a rule that denies the real group would not apply.
+    fn popping_group(&self) -> Option<Self> {
+        let is_group = self.kind == ResourceType::Group && !self.name.starts_with(LMQ_PREFIX);
+        let (group, _) = self.name.split_once('+').filter(|_| is_group)?;
+        Some(Self::own_group(group, self.actions))
     }
 
     /// Returns true for a change of the group that marks a drain. Such a group closes the broker.
@@ -167,6 +175,9 @@ pub(crate) fn accesses(
     // A rule with a prefix would allow such a name, and a handler might keep it.
     if let Some(long) = wanted.iter().find(|it| it.name.len() > NAME_LEN_MAX) {
         return Err(UnparsableRequest::LongName(long.name.len()));
+    }
+    for at in 0..wanted.len() {
+        wanted.extend(wanted[at].popping_group());
     }
     if wanted.iter().any(ResourceAccess::changes_drain_marker) {
         wanted.push(ResourceAccess::cluster(cluster, &[Update]));

@@ -103,6 +103,16 @@ fn only_an_operator_changes_the_marker_of_a_drain() {
 }
 
 #[test]
+fn a_retry_topic_of_the_second_form_needs_the_right_on_its_group() {
+    use RequestCode::{DeleteTopicInBroker, PopMessage, PullMessage, QueryMessage, SendMessage};
+    for code in [DeleteTopicInBroker, PopMessage, PullMessage, QueryMessage, SendMessage] {
+        let fields = [("topic", "%RETRY%G+T"), ("consumerGroup", "Other")].into_iter().collect();
+        let wanted = accesses(&Command::raw_request(code, fields), "C").expect("readable");
+        assert!(wanted.iter().any(|it| it.resource() == "Group:G"), "{code:?}");
+    }
+}
+
+#[test]
 fn no_right_allows_a_name_that_is_longer_than_all_valid_ones() {
     for start in ["T", "%LMQ%$T$", "%RETRY%G"] {
         let body = format!(r#"{{"topic":"{start}{}","consumerGroup":"G"}}"#, "x".repeat(2000));
