@@ -30,6 +30,7 @@ const CASES_PER_FIELD: usize = 3;
 /// A flood ends at the first of these limits. It is much smaller than the broker's memory.
 const FLOOD_BYTES: usize = 6 << 20;
 const FLOOD_REQUESTS: usize = 200;
+const KEPT_BY_READS_MIB_MAX: u64 = 10;
 /// A controller closes the connection of a longer request.
 const CONTROLLER_REQUEST_BYTES_MAX: usize = 32 << 10;
 
@@ -195,7 +196,7 @@ impl<'a> Attack<'a> {
     /// Makes random fields fresh, and then as long as the server accepts. Repeats the result.
     fn flood(&mut self, bytes: usize) -> Result<()> {
         let memory_before = self.cluster.memory_mib();
-        let mut steps = Vec::new();
+        let (is_read, mut steps) = (effect_of(self.generator.kind) == RequestEffect::Reads, Vec::new());
         for (name, schema) in self.generator.fields() {
             match schema {
                 Schema::List(_) | Schema::Map(_) => steps.push((2, name, COUNTS[..3].to_vec())),
@@ -213,8 +214,8 @@ impl<'a> Attack<'a> {
                 let mut larger = case.clone();
                 let is_fresh = stage == 0 || case.contains_key(&name);
                 larger.insert(name.clone(), Mutation { extreme: None, is_fresh, len: Some(len) });
-                // A shorter answer means that the server has ignored a part of the request.
-                if let Some(len) = self.send(&larger)?.filter(|len| *len >= answer_len) {
+                // A shorter answer means that the server has ignored a part of a change.
+                if let Some(len) = self.send(&larger)?.filter(|len| is_read || *len >= answer_len) {
                     (case, answer_len) = (larger, len);
                     break;
                 }
@@ -230,8 +231,14 @@ impl<'a> Attack<'a> {
                 break;
             }
         }
+        let kept = self.cluster.memory_mib().saturating_sub(memory_before);
+        ensure!(!is_read || kept < KEPT_BY_READS_MIB_MAX, "reads keep {kept} MiB: {case:?}");
         Ok(())
     }
+}
+
+fn effect_of(kind: RequestKind) -> RequestEffect {
+    kind.code().map_or(RequestEffect::Changes, RequestCode::effect)
 }
 
 fn is_closed(error: &anyhow::Error) -> bool {
@@ -263,10 +270,7 @@ fn attack_and_check(
 
     // Only one flood of reads and one of changes, so that later errors have a clear cause.
     let flooded = [RequestEffect::Reads, RequestEffect::Changes].map(|effect| {
-        let has_effect = |kind: RequestKind| {
-            kind.code().map_or(RequestEffect::Changes, RequestCode::effect) == effect
-        };
-        kinds.iter().copied().find(|kind| can_flood(*kind) && has_effect(*kind))
+        kinds.iter().copied().find(|kind| can_flood(*kind) && effect_of(*kind) == effect)
     });
     let is_single = kinds.len() == 1;
     let mut rest = || {
