@@ -238,10 +238,10 @@ requests! {
         On(&[Sub], &[Maybe(&Group("consumerGroup"))]);
     /// A consumer returns a message that it wants to get again later.
     ConsumerSendMsgBack = 36, "CONSUMER_SEND_MSG_BACK", Broker, Changes,
-        On(&[Sub], &[Group("group")]), ShortAnswer, Cheap;
+        On(&[Sub], &[Group("group")]), ShortAnswer;
     /// Commit or roll back a half message.
     EndTransaction = 37, "END_TRANSACTION", Broker, Changes,
-        On(&[Pub], &[Maybe(&Topic("topic"))]), ShortAnswer, Cheap;
+        On(&[Pub], &[Maybe(&Topic("topic"))]), ShortAnswer;
     /// Client ids of a consumer group.
     GetConsumerListByGroup = 38, "GET_CONSUMER_LIST_BY_GROUP", Broker, Reads,
         On(&[Sub, Get], &[Group("consumerGroup")]);

@@ -211,7 +211,8 @@ async fn accept(listener: TcpListener, shared: Arc<TransportState>, local_addr: 
         let holder = QuotaOwner::at(remote_addr.ip());
         let socket = descriptors::admit(socket, &holder, &shared.limits.pools.connections).await;
         let (open, is_short) = (shared.metrics.connections_now.load(Relaxed), socket.is_none());
-        let Some(socket) = socket.filter(|_| open < limit as u64 || shared.make_room(&holder)) else {
+        let Some(socket) = socket.filter(|_| open < limit as u64 || shared.make_room(&holder))
+        else {
             RemotingMetrics::add(&shared.metrics.connections_refused, 1);
             let remark = if is_short {
                 descriptors::TOO_FEW_DESCRIPTORS

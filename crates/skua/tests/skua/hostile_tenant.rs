@@ -196,7 +196,8 @@ impl<'a> Attack<'a> {
     /// Makes random fields fresh, and then as long as the server accepts. Repeats the result.
     fn flood(&mut self, bytes: usize) -> Result<()> {
         let memory_before = self.cluster.memory_mib();
-        let (is_read, mut steps) = (effect_of(self.generator.kind) == RequestEffect::Reads, Vec::new());
+        let (is_read, mut steps) =
+            (effect_of(self.generator.kind) == RequestEffect::Reads, Vec::new());
         for (name, schema) in self.generator.fields() {
             match schema {
                 Schema::List(_) | Schema::Map(_) => steps.push((2, name, COUNTS[..3].to_vec())),

@@ -46,8 +46,7 @@ fn poll(request: &mut MeteredRequestBody<Begun>) -> Poll<Result<(), String>> {
 #[tokio::test]
 async fn requests_wait_for_memory_and_those_that_do_not_end_give_way() {
     let all = connections();
-    let [stranger, other, neighbor] =
-        [1, 1, 2].map(|last| all.enter(at(last)).expect("a place"));
+    let [stranger, other, neighbor] = [1, 1, 2].map(|last| all.enter(at(last)).expect("a place"));
     let mut silent = request(&stranger, 8 << 20);
     assert_eq!(poll(&mut silent), Poll::Ready(Ok(())));
     assert_eq!(
@@ -119,8 +118,7 @@ fn messages_count_while_their_answer_waits_for_the_next_one() {
 #[test]
 fn messages_are_not_read_while_unread_answers_fill_their_pool() {
     let all = connections();
-    let [slow, other, neighbor] =
-        [1, 1, 2].map(|last| all.enter(at(last)).expect("a place"));
+    let [slow, other, neighbor] = [1, 1, 2].map(|last| all.enter(at(last)).expect("a place"));
     let context = &mut Context::from_waker(Waker::noop());
     let answer = UnreadBytes::new(&slow.0, 8 << 20);
     assert!(
