@@ -24,6 +24,8 @@ const SWARMS_PER_SEED: u64 = 4;
 const SWARM_TIME: Duration = Duration::from_secs(4);
 /// Far above the usual time, also on a loaded machine.
 const WAIT_MAX: Duration = Duration::from_secs(15);
+/// For an optimised server. A wait of half the swarm's time would grow with more connections or more time.
+const OPTIMISED_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Mutations that are tried in the search for a costly request.
 const MUTATIONS: usize = 40;
 /// The bytes that one connection sends, unless one request is longer. It is HTTP/2's window for a call.
@@ -57,7 +59,7 @@ impl Swarm {
             requests_per_connection,
             lifetime: Duration::from_millis(*random.pick(&[0, 5, 200, 60_000])),
             reads: random.one_in(2),
-            wants_no_answer: random.one_in(4),
+            wants_no_answer: random.one_in(2),
             password: if random.one_in(6) { "guessed" } else { "eve-pw" },
             is_padded: random.one_in(3),
         }
@@ -199,7 +201,9 @@ fn swarm_and_check(cluster: &Cluster, seed: u64, kind: RequestKind) -> Result<()
     let (peak, wait) = swarm.watch(cluster, &payloads).with_context(details)?;
     eprintln!("{kind}: {peak} MiB, others waited {wait:.1?} for {swarm:?}");
     ensure!(peak <= MEMORY_LIMIT_MIB, "over the memory limit with {peak} MiB: {}", details());
-    ensure!(wait <= WAIT_MAX, "the others wait for {wait:?}: {}", details());
+    let is_optimised = !cfg!(debug_assertions) || std::env::var_os("SKUA_SEARCH_BIN").is_some();
+    let wait_max = if is_optimised { OPTIMISED_WAIT_MAX } else { WAIT_MAX };
+    ensure!(wait <= wait_max, "the others wait for {wait:?}: {}", details());
     Ok(())
 }
 

@@ -1,0 +1,33 @@
+"""A tenant fills the descriptors with signed connections. Each further connection is unsigned, so it counts for
+the address and evicts signed ones. None of these may keep a descriptor of the reserve for files."""
+from kit import *
+import resource, select
+
+resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+LIMIT, RESERVE = 1024, 128
+server, alice, mallory, _ = tenants()
+descriptors = lambda: [int(it) for it in os.listdir(f"/proc/{server.pid}/fd")]
+held, closed = {}, select.epoll()
+
+
+def connect():
+    conn = Conn(source="127.0.0.66", user=mallory.user)
+    held[conn.sock.fileno()] = conn
+    closed.register(conn.sock, select.EPOLLRDHUP)
+    return conn
+
+
+with server:
+    resource.prlimit(server.pid, resource.RLIMIT_NOFILE, (LIMIT, LIMIT))
+    for _ in range(RESERVE // 2):
+        for number, _ in closed.poll(0, LIMIT):
+            held.pop(number).close()
+        for _ in range(LIMIT - RESERVE - sum(it < LIMIT - RESERVE for it in descriptors())):
+            try:
+                connect().call(46)
+            except OSError:
+                pass
+        connect()
+        time.sleep(0.02)
+    taken = lambda: sum(it >= LIMIT - RESERVE for it in descriptors())
+    verdict(until(lambda: taken() < RESERVE // 8), f"{taken()} of {RESERVE} descriptors of the reserve are in use")
