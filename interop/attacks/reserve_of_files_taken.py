@@ -19,7 +19,7 @@ def connect():
 
 with server:
     resource.prlimit(server.pid, resource.RLIMIT_NOFILE, (LIMIT, LIMIT))
-    for _ in range(RESERVE // 2):
+    for _ in range(RESERVE // 4):
         for number, _ in closed.poll(0, LIMIT):
             held.pop(number).close()
         for _ in range(LIMIT - RESERVE - sum(it < LIMIT - RESERVE for it in descriptors())):

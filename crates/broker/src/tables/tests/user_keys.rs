@@ -1,7 +1,7 @@
 //! The users in the log, with the keys of the cluster and with the key of Skua 0.3.0.
 
 use skua_acl::{AclTable, User, UserType};
-use skua_protocol::request::AuthCreateUser;
+use skua_protocol::request::{AuthCreateUser, AuthGetAcl};
 use skua_protocol::tolerated::UsersInLog;
 
 use super::*;
@@ -120,6 +120,10 @@ fn a_log_of_the_last_release_keeps_its_form_until_it_gets_a_key() {
     let cipher = crate::users::cipher::UserCipher::new(&master.broker.settings(), &<_>::default());
     let mut users = master.broker.acl_table().load().as_ref().clone();
     users = users.with_user(User::new("ann", "hers", UserType::Normal));
+    let rule = r#"{"resource":"Topic:T","actions":["Pub"],"decision":"Deny","sourceIps":["10.0.0.1"]}"#;
+    let rules = format!(r#"{{"policies":[{{"entries":[{rule}]}}]}}"#);
+    let rules = skua_protocol::json::from_slice(rules.as_bytes()).expect("valid");
+    users = users.put_acl(Some("User:ann"), &rules).expect("valid");
     let entry = |user: &User| {
         let only: AclTable = users.only(&user.name).expect("it exists");
         (user.name.clone(), cipher.encrypt(&[0], &only))
@@ -135,4 +139,7 @@ fn a_log_of_the_last_release_keeps_its_form_until_it_gets_a_key() {
     master.broker.set_cluster_keys(&cluster_keys("1"));
     assert_eq!(follow(&mut slave, &master), UsersInLog::ByKeys(vec![1]));
     assert!(has(&slave, "ann") && has(&slave, "bob"));
+    let rules = slave.request(&AuthGetAcl { subject: Some("User:ann".into()) });
+    let rules = String::from_utf8_lossy(&rules.body);
+    assert!(["Topic:T", "Pub", "Deny", "10.0.0.1"].iter().all(|it| rules.contains(it)), "{rules}");
 }
