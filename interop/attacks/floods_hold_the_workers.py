@@ -43,6 +43,7 @@ def empty_telemetry():
 
 
 def flood(connect):
+    assert until(lambda: listens(GRPC) and Conn(user=alice.user).message("Victim").code == 0)
     probe, sockets = Probe("Victim", alice.user), connect()
     unit = sockets[0][1]
     data, sent = memoryview(unit * (1 + (128 << 10) // len(unit))), [0] * len(sockets)

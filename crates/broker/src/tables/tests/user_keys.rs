@@ -120,7 +120,8 @@ fn a_log_of_the_last_release_keeps_its_form_until_it_gets_a_key() {
     let cipher = crate::users::cipher::UserCipher::new(&master.broker.settings(), &<_>::default());
     let mut users = master.broker.acl_table().load().as_ref().clone();
     users = users.with_user(User::new("ann", "hers", UserType::Normal));
-    let rule = r#"{"resource":"Topic:T","actions":["Pub"],"decision":"Deny","sourceIps":["10.0.0.1"]}"#;
+    let rule =
+        r#"{"resource":"Topic:T","actions":["Pub"],"decision":"Deny","sourceIps":["10.0.0.1"]}"#;
     let rules = format!(r#"{{"policies":[{{"entries":[{rule}]}}]}}"#);
     let rules = skua_protocol::json::from_slice(rules.as_bytes()).expect("valid");
     users = users.put_acl(Some("User:ann"), &rules).expect("valid");
