@@ -35,7 +35,8 @@ pub fn is_long_lived(path: &str) -> bool {
     path.ends_with("/Telemetry")
 }
 
-/// Whether the work for a request of this path grows only with its length.
+/// Whether the work for a request of this path grows only with its length. It then needs no turn
+/// on a thread besides that of its connection.
 pub fn is_cheap(path: &str) -> bool {
     path.ends_with("/SendMessage") || path.ends_with("/AckMessage")
 }

@@ -80,10 +80,8 @@ pub enum RequestFlag {
     FromBrokers = 1,
     /// The request is frequent and its answer is always short, so it does not wait for memory for that answer.
     ShortAnswer = 2,
-    /// The work grows only with the length of the request, so its time counts only at a port with many connections.
-    Cheap = 4,
     /// The answer of a broker's read does not grow with its tables, so it does not use the threads for reports.
-    BoundedAnswer = 8,
+    BoundedAnswer = 4,
 }
 
 /// Declares the table. Public only for the documentation tests above.
@@ -183,7 +181,7 @@ requests! {
     pub enum RequestCode;
 
     /// Send one message, with long field names.
-    SendMessage = 10, "SEND_MESSAGE", Broker, Changes, Send("topic"), ShortAnswer, Cheap;
+    SendMessage = 10, "SEND_MESSAGE", Broker, Changes, Send("topic"), ShortAnswer;
     /// Fetch messages of a queue, with long polling.
     PullMessage = 11, "PULL_MESSAGE", Broker, Reads, Consume(&[Sub]), FromBrokers, BoundedAnswer;
     /// Find messages by key or unique id.
@@ -195,7 +193,7 @@ requests! {
         BoundedAnswer;
     /// Commit a consumer group's offset.
     UpdateConsumerOffset = 15, "UPDATE_CONSUMER_OFFSET", Broker, Changes, Consume(&[Sub, Update]), FromBrokers,
-        ShortAnswer, Cheap;
+        ShortAnswer;
     /// Create or change a topic.
     UpdateAndCreateTopic = 17, "UPDATE_AND_CREATE_TOPIC", Broker, Changes,
         On(&[Create], &[Topic("topic")]);
@@ -368,7 +366,7 @@ requests! {
     ConsumeMessageDirectly = 309, "CONSUME_MESSAGE_DIRECTLY", Broker, Changes,
         On(&[Sub], &[Group("consumerGroup"), Maybe(&Topic("topic"))]);
     /// Send one message, with one-letter field names.
-    SendMessageV2 = 310, "SEND_MESSAGE_V2", Broker, Changes, Send("b"), FromBrokers, ShortAnswer, Cheap;
+    SendMessageV2 = 310, "SEND_MESSAGE_V2", Broker, Changes, Send("b"), FromBrokers, ShortAnswer;
     /// Topics with the unit flag.
     GetUnitTopicList = 311, "GET_UNIT_TOPIC_LIST", NameServer, Reads, Known;
     /// Topics with the unit subscription flag.
@@ -390,7 +388,7 @@ requests! {
     /// Name server configuration as properties text.
     GetNamesrvConfig = 319, "GET_NAMESRV_CONFIG", NameServer, Reads, Cluster(&[Get]);
     /// Send several messages in one body.
-    SendBatchMessage = 320, "SEND_BATCH_MESSAGE", Broker, Changes, Send("b"), ShortAnswer, Cheap;
+    SendBatchMessage = 320, "SEND_BATCH_MESSAGE", Broker, Changes, Send("b"), ShortAnswer;
     /// Entries of a consume queue.
     QueryConsumeQueue = 321, "QUERY_CONSUME_QUEUE", Broker, Reads,
         On(&[Get], &[Topic("topic"), Maybe(&Group("consumerGroup"))]);
@@ -401,9 +399,9 @@ requests! {
     ResumeCheckHalfMessage = 323, "RESUME_CHECK_HALF_MESSAGE", Broker, Changes,
         On(&[Update], &[Maybe(&Topic("topic"))]);
     /// Send a reply, with long field names.
-    SendReplyMessage = 324, "SEND_REPLY_MESSAGE", Broker, Changes, Reply("topic"), ShortAnswer, Cheap;
+    SendReplyMessage = 324, "SEND_REPLY_MESSAGE", Broker, Changes, Reply("topic"), ShortAnswer;
     /// Send a reply, with one-letter field names.
-    SendReplyMessageV2 = 325, "SEND_REPLY_MESSAGE_V2", Broker, Changes, Reply("b"), ShortAnswer, Cheap;
+    SendReplyMessageV2 = 325, "SEND_REPLY_MESSAGE_V2", Broker, Changes, Reply("b"), ShortAnswer;
     /// Broker forwards a reply to the client that waits for it.
     PushReplyMessageToClient = 326, "PUSH_REPLY_MESSAGE_TO_CLIENT", Client, Changes, Known;
     /// Restore the write permission of all topics of a broker.
@@ -453,7 +451,7 @@ requests! {
     /// Stop a broker of a container.
     RemoveBroker = 903, "REMOVE_BROKER", Container, Changes, Known;
     /// A broker reports that it is alive.
-    BrokerHeartbeat = 904, "BROKER_HEARTBEAT", NameServer, Changes, Known, FromBrokers, ShortAnswer, Cheap;
+    BrokerHeartbeat = 904, "BROKER_HEARTBEAT", NameServer, Changes, Known, FromBrokers, ShortAnswer;
     /// The smallest broker id of a broker name changed.
     NotifyMinBrokerIdChange = 905, "NOTIFY_MIN_BROKER_ID_CHANGE", Broker, Changes, Cluster(&[Update]), FromBrokers;
     /// Master and slave exchange their HA state.
@@ -473,7 +471,7 @@ requests! {
         Cluster(&[Update]), FromBrokers;
     /// Master of a broker name.
     ControllerGetReplicaInfo = 1004, "CONTROLLER_GET_REPLICA_INFO", Controller, Reads, Known, FromBrokers,
-        ShortAnswer, Cheap;
+        ShortAnswer;
     /// State of the controller group.
     ControllerGetMetadataInfo = 1005, "CONTROLLER_GET_METADATA_INFO", Controller, Reads, Known, FromBrokers;
     /// In-sync replicas of broker names.
@@ -549,13 +547,13 @@ requests! {
     PopMessage = 200050, "POP_MESSAGE", Broker, Changes,
         On(&[Sub], &[Group("consumerGroup"), Topic("topic")]);
     /// Acknowledge a popped message.
-    AckMessage = 200051, "ACK_MESSAGE", Broker, Changes, Acknowledge, ShortAnswer, Cheap;
+    AckMessage = 200051, "ACK_MESSAGE", Broker, Changes, Acknowledge, ShortAnswer;
     /// Read messages without popping them.
     PeekMessage = 200052, "PEEK_MESSAGE", Broker, Reads,
         On(&[Sub], &[Group("consumerGroup"), Topic("topic")]), BoundedAnswer;
     /// Change the time for which a popped message stays invisible.
     ChangeMessageInvisibleTime = 200053, "CHANGE_MESSAGE_INVISIBLETIME", Broker, Changes,
-        Acknowledge, ShortAnswer, Cheap;
+        Acknowledge, ShortAnswer;
     /// Wait until a queue has messages to pop.
     Notification = 200054, "NOTIFICATION", Broker, Reads,
         On(&[Sub], &[Group("consumerGroup"), Topic("topic")]), BoundedAnswer;
@@ -592,7 +590,7 @@ requests! {
         On(&[Update], &[Group("group")]);
     /// Acknowledge several popped messages.
     BatchAckMessage(BatchAckBody) = 200151, "BATCH_ACK_MESSAGE", Broker, Changes,
-        Body(Acknowledgements), ShortAnswer, Cheap;
+        Body(Acknowledgements), ShortAnswer;
     /// Skua only: tell the master to hand its role over to a slave.
     HandOver = 770001, "SKUA_HAND_OVER", Broker, Changes, Cluster(&[Update]);
     /// Skua only: tell a slave to take over its master's role.

@@ -24,7 +24,7 @@ use skua_remoting::proxy_protocol::{self, PREAMBLE_LEN_MAX, ProxyHeader};
 use skua_remoting::tls::{MaybeTlsStream, ServerTls, TLS_HANDSHAKE_BYTE, TlsMode};
 use skua_remoting::wrong_port::Protocol;
 use skua_remoting::{
-    HandoffConnection, ProtocolHandoff, TrustedProxies, WorkerTime, canonical, descriptors,
+    HandoffConnection, ProtocolHandoff, TrustedProxies, canonical, descriptors,
 };
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -278,7 +278,7 @@ impl GrpcServerMetrics {
         self.0.connections.count()
     }
 
-    /// See [`WorkerTime::waits`].
+    /// See [`skua_remoting::WorkerTime::waits`].
     pub fn worker_waits(&self) -> u64 {
         self.0.connections.worker_time.waits.load(Relaxed)
     }
@@ -349,9 +349,7 @@ where
     let mut serving = Box::pin(serving);
     tokio::spawn(async move {
         // The time of the frames, of refused calls and of cheap calls counts here.
-        let is_crowded = || WorkerTime::is_crowded(all.count() as u64);
-        let serving =
-            all.worker_time.share_while(is_crowded, || place.0.holder(), serving.as_mut());
+        let serving = all.worker_time.share(|| place.0.holder(), serving.as_mut());
         let ended = tokio::select! {
             ended = serving => ended,
             () = place.0.closed() => Err(anyhow::anyhow!("it had to give way")),

@@ -22,7 +22,6 @@ use futures_util::future::select;
 use skua_protocol::command::{Command, FLAG_RESPONSE, HeaderCodec};
 use skua_protocol::frame::{self, REQUEST_HEADER_LEN_MAX};
 use skua_protocol::pushes::Outbox;
-use skua_protocol::request_code::RequestFlag;
 use skua_protocol::service::{ConnectionId, Peer, ServiceOutcome};
 use skua_protocol::{Millis, RequestCode, ResponseCode};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
@@ -41,7 +40,7 @@ use crate::proxy_protocol::{self, ProxyHeader};
 use crate::read_buffer::ReadBuffer;
 use crate::shared::{ConnectionRegistration, ShutdownStage, TransportState};
 use crate::tls::{self, MaybeTlsStream, TlsMode};
-use crate::worker_time::{TIME_SLICE, WorkerTime, WorkerTurn};
+use crate::worker_time::{TIME_SLICE, WorkerTurn};
 use crate::write_queue::WriteQueue;
 use crate::wrong_port::Protocol;
 use crate::{RemotingMetrics, TransportLimits};
@@ -77,7 +76,7 @@ struct Connection {
     /// Requests that may make a long answer when they are polled.
     long_answers: InFlightRequests,
     deferred: Option<Box<DeferredRequest>>,
-    /// No frame is served and no request is polled until this ends, so that other connections run first.
+    /// Nothing is read or served until this ends, so that other connections run first.
     worker_turn: Option<WorkerTurn>,
     /// Jobs above `TransportLimits::blocking_per_connection_max`.
     blocking_waiting: VecDeque<(ResponseContext, BlockingJob)>,
@@ -307,6 +306,10 @@ impl Connection {
             if has_more && !self.answers_full() {
                 continue;
             }
+            // A read can take long, because it runs the TLS handshake.
+            if !self.tally.frames.has_time() {
+                self.end_time_slice_if_cut(cx);
+            }
             let reserved = if self.answers_full() || self.requests_full() {
                 Poll::Pending
             } else {
@@ -428,7 +431,6 @@ impl Connection {
         }
         let frame_len_max = self.limits().frame_len_max;
         let half = self.read.buffered_early_answers();
-        let is_crowded = WorkerTime::is_crowded(self.metrics().connections_now.load(Relaxed));
         let mut served = 0;
         // Writes ahead at most as many bytes as may be queued, then other connections get their
         // turn.
@@ -444,7 +446,7 @@ impl Connection {
                 self.count_drip(now);
                 return Ok(ServeBufferResult::Served);
             };
-            self.tally.frames.is_used |= is_crowded;
+            self.tally.frames.is_used = true;
             self.read.shared = true;
             self.last_progress = now;
             self.dripped = 0;
@@ -659,7 +661,7 @@ impl Connection {
     fn serve(&mut self, ticket: ResponseContext, request: Command, wall_now: Millis) {
         self.served_in_round = true;
         self.tally.requests += 1;
-        self.tally.frames.is_used |= !ticket.has(RequestFlag::Cheap);
+        self.tally.frames.is_used = true;
         if ticket.is_pop() && self.socket.has_peer_closed() {
             let why = "this pop takes no messages, because its client has closed the connection";
             return self.answer(&ticket, Command::error(ResponseCode::SystemError, why));

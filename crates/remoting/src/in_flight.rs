@@ -77,7 +77,7 @@ impl InFlightRequests {
         });
     }
 
-    /// Polls requests that are not cheap only while `slice` has time.
+    /// Polls requests only while `slice` has time.
     pub(crate) fn poll_next(
         &mut self,
         cx: &mut Context<'_>,
@@ -160,7 +160,7 @@ impl ResponseContext {
         !self.has(RequestFlag::ShortAnswer) && !self.one_way
     }
 
-    pub(crate) fn has(&self, flag: RequestFlag) -> bool {
+    fn has(&self, flag: RequestFlag) -> bool {
         RequestCode::from_i32(self.code).is_some_and(|code| code.has(flag))
     }
 }
@@ -191,18 +191,6 @@ impl InFlightRequest {
         matches!(self.work, PendingResponse::Blocking(_))
     }
 
-    /// Returns false if the time slice of the connection is over.
-    fn may_run(&self) -> bool {
-        let is_cheap = || self.ticket.as_ref().is_some_and(|it| it.has(RequestFlag::Cheap));
-        let Some(mut slice) = SLICE.get().filter(|_| !self.is_job() && !is_cheap()) else {
-            return true;
-        };
-        let has_time = slice.has_time();
-        slice.is_used |= has_time;
-        SLICE.set(Some(slice));
-        has_time
-    }
-
     /// Clients often close their connection right after a one-way send or commit.
     fn outlives_connection(&self) -> bool {
         self.ticket.as_ref().is_some_and(|it| it.one_way && it.has(RequestFlag::ShortAnswer))
@@ -213,9 +201,13 @@ impl Future for InFlightRequest {
     type Output = FinishedRequest;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<FinishedRequest> {
-        if !self.may_run() {
-            cx.waker().wake_by_ref();
-            return Poll::Pending;
+        if let Some(mut slice) = SLICE.get() {
+            let has_time = slice.has_time();
+            SLICE.set(Some(TimeSlice { is_used: true, ..slice }));
+            if !has_time {
+                cx.waker().wake_by_ref();
+                return Poll::Pending;
+            }
         }
         let mut lease = None;
         let (was_blocking, outcome) = match &mut self.work {

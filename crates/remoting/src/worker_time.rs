@@ -3,6 +3,8 @@
 //! A handler that answers at once holds its thread, and a few bytes can ask it for milliseconds of work. So a
 //! connection lets others run after a [`TIME_SLICE`]. That is not enough against a client with thousands of
 //! connections. So the connections of a client who uses much time wait in line, and only a few can run.
+//!
+//! All work counts, also sends, refusals and TLS handshakes, because an attacker would choose any exception.
 
 use std::collections::HashMap;
 use std::future::poll_fn;
@@ -28,27 +30,25 @@ const COUNTED_TIME_MIN: Duration = Duration::from_micros(100);
 const DEBT_PER_TIME: u32 = 2;
 const FREE_DEBT: Duration = Duration::from_millis(200);
 const DEBT_MAX: Duration = Duration::from_secs(2);
-/// So few connections cannot delay others for long by work that grows only with the bytes that they send.
-const FEW_CONNECTIONS: u64 = 128;
 /// Paid debts are removed when there are this many. Few are open at once, because each took time.
 const CLEANUP_LEN: usize = 64;
 
 /// Ends when a connection may serve requests for another time slice.
 pub(crate) type WorkerTurn = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// The time for costly work in one wake-up of a connection.
+/// The time for the work in one wake-up of a connection.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct TimeSlice {
     /// `None` if the connection needs a turn first.
     pub end: Option<Instant>,
-    /// True if costly work has run, so the wake-up counts.
+    /// True after the first piece of work, which may always run.
     pub is_used: bool,
     /// True if work is left, so the connection must ask for a turn.
     pub was_cut: bool,
 }
 
 impl TimeSlice {
-    /// Returns false if the next piece of work must wait. Reads the clock only after costly work.
+    /// Returns false if the next piece of work must wait.
     pub(crate) fn has_time(&mut self) -> bool {
         self.was_cut |= self.end.is_none_or(|end| self.is_used && Instant::now() > end);
         !self.was_cut
@@ -92,33 +92,15 @@ impl Default for WorkerTime {
 }
 
 impl WorkerTime {
-    /// Returns true if all work counts at a port with so many connections, also that of cheap requests.
-    pub fn is_crowded(connections: u64) -> bool {
-        connections > FEW_CONNECTIONS
-    }
-
     /// Counts the time of `work` for `owner`. A step of it waits if `owner` needs a turn.
     /// Poll the result whenever it is woken, because a turn that nobody takes keeps others waiting.
     pub fn share<T>(
         &self,
         owner: impl Fn() -> QuotaOwner,
-        work: Pin<&mut impl Future<Output = T>>,
-    ) -> impl Future<Output = T> {
-        self.share_while(|| true, owner, work)
-    }
-
-    /// Like [`share`](Self::share), but only for the steps that begin while `is_counted` is true.
-    pub fn share_while<T>(
-        &self,
-        is_counted: impl Fn() -> bool,
-        owner: impl Fn() -> QuotaOwner,
         mut work: Pin<&mut impl Future<Output = T>>,
     ) -> impl Future<Output = T> {
         let mut turn: Option<WorkerTurn> = None;
         poll_fn(move |cx| {
-            if turn.is_none() && !is_counted() {
-                return work.as_mut().poll(cx);
-            }
             let start = Instant::now();
             if turn.is_none() && self.needs_turn(&owner, start) {
                 turn = Some(self.turn(owner()));

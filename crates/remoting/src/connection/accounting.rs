@@ -114,7 +114,7 @@ impl Connection {
             LocalCounters { buffered_shown, ..LocalCounters::default() },
         );
         self.count_series(tally.series);
-        if self.shared().is_server && (tally.frames.is_used || tally.futures.is_used) {
+        if self.shared().is_server {
             let worker_time = &self.shared().worker_time;
             worker_time.count(|| self.peer.holder(), now);
             // Each new connection of a user would else have one time slice without a turn.

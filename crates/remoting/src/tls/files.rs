@@ -92,6 +92,11 @@ fn field(cert: &[u8], field: CertificateField) -> Option<AnyRef<'_>> {
     members(signed).filter(|member| member.tag() == Tag::Sequence).nth(field as usize)
 }
 
+/// `None` if the certificate cannot be parsed.
+pub(crate) fn subject(cert: &[u8]) -> Option<&[u8]> {
+    field(cert, CertificateField::Subject).map(AnyRef::value)
+}
+
 /// The common name of a certificate's subject or issuer. `None` unless there is exactly one.
 pub(crate) fn common_name(cert: &[u8], of: CertificateField) -> Option<&str> {
     /// The object identifier 2.5.4.3.

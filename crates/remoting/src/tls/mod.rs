@@ -9,6 +9,7 @@ mod files;
 mod stream;
 mod verify;
 
+use std::pin::pin;
 use std::io;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -23,6 +24,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use skua_protocol::quota::QuotaOwner;
 use skua_protocol::Millis;
 use skua_protocol::sync::lock;
 use skua_protocol::tolerated::{AccessReport, Tolerance, ToleratedUses};
@@ -34,6 +36,8 @@ use stream::{ClientSession, ServerSession};
 use verify::{
     AcceptAnyClientCert, AcceptAnyServerCert, TrustedClientVerifier, TrustedServerVerifier,
 };
+
+use crate::WorkerTime;
 
 pub use files::TlsFileError;
 pub use stream::MaybeTlsStream;
@@ -133,6 +137,8 @@ pub struct ServerTls {
     reloads: AtomicU64,
     watched: Mutex<WatchedFiles>,
     tolerated: ToleratedUses,
+    /// The time of the handshakes in [`accept`](Self::accept).
+    worker_time: WorkerTime,
 }
 
 /// Facts about the files in use.
@@ -151,7 +157,7 @@ impl ServerTls {
         let watched = WatchedFiles::new([&options.own.key, &options.own.cert, &options.trust]);
         let (config, loaded, reloads, tolerated) = <_>::default();
         let tls =
-            Self { config, loaded, reloads, watched: Mutex::new(watched), tolerated, options };
+            Self { config, loaded, reloads, watched: Mutex::new(watched), tolerated, options, worker_time: WorkerTime::default() };
         if tls.has_own_certificate() {
             tls.config.store(Some(Arc::new(tls.load()?)));
         }
@@ -307,8 +313,9 @@ impl ServerTls {
     /// Accepts a TLS connection. A plain connection is an error.
     pub async fn accept(&self, socket: TcpStream) -> io::Result<MaybeTlsStream> {
         let config = self.config().map_err(io::Error::other)?;
+        let client = socket.peer_addr()?.ip();
         let mut stream = MaybeTlsStream::accept(socket, Bytes::new(), config);
-        stream.established().await?;
+        self.worker_time.share(|| QuotaOwner::at(client), pin!(stream.established())).await?;
         Ok(stream)
     }
 }

@@ -3,6 +3,7 @@
 //! A certificate is accepted if its chain ends at a trusted authority, or if it is itself trusted.
 //! In the first case, a server's certificate must also have the right name. Java compares no names.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -16,7 +17,7 @@ use rustls::{
     SignatureScheme,
 };
 
-use super::files::{CertificateField, common_name, is_authority};
+use super::files::{CertificateField, common_name, is_authority, subject};
 use super::{TlsError, provider, roots};
 
 /// Checks the signature of a handshake, which proves that the other side has the certificate's key.
@@ -65,16 +66,22 @@ fn is_trusted_itself(
     as_end && trusted.iter().any(|of| of.as_ref() == cert.as_ref())
 }
 
-/// The search for a path tries each order of these certificates, and no time limit can interrupt it.
-fn check_chain_len(between: &[CertificateDer<'_>]) -> Result<(), Error> {
+/// The search for a path tries each order of certificates with equal names, and no time limit can interrupt
+/// it. Two of them are allowed, because an authority can have a second, cross-signed certificate.
+fn check_chain(between: &[CertificateDer<'_>]) -> Result<(), Error> {
     const INTERMEDIATES_MAX: usize = 5;
-    if between.len() <= INTERMEDIATES_MAX {
-        return Ok(());
+    if between.len() > INTERMEDIATES_MAX {
+        return Err(Error::General(format!(
+            "the peer sends {} further certificates with its own: accepted are {INTERMEDIATES_MAX}",
+            between.len()
+        )));
     }
-    Err(Error::General(format!(
-        "the peer sends {} further certificates with its own: accepted are {INTERMEDIATES_MAX}",
-        between.len()
-    )))
+    let subjects = BTreeSet::from_iter(between.iter().map(|cert| subject(cert)));
+    if subjects.len() + 1 < between.len() {
+        let why = "the peer's chain repeats the names of its authorities: accepted is one repetition";
+        return Err(Error::General(why.to_owned()));
+    }
+    Ok(())
 }
 
 /// The verifier of chains would let each root sign for others, also the trusted certificate of a client.
@@ -131,7 +138,7 @@ impl ServerCertVerifier for TrustedServerVerifier {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        check_chain_len(between)?;
+        check_chain(between)?;
         let parsed = ParsedCertificate::try_from(cert)?;
         let algorithms = provider().signature_verification_algorithms.all;
         match verify_server_cert_signed_by_trust_anchor(
@@ -221,7 +228,7 @@ impl ClientCertVerifier for TrustedClientVerifier {
         between: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        check_chain_len(between)?;
+        check_chain(between)?;
         let verifier =
             if self.trusted.contains(cert) { Some(&self.pinned) } else { self.chain.as_ref() };
         match verifier

@@ -53,9 +53,8 @@ async fn every_round_of_requests_has_an_end_even_the_last_of_a_client_that_leave
 /// The server shares the test's thread, so the count does not depend on the speed of the machine.
 #[tokio::test]
 async fn few_costly_requests_of_one_client_are_served_before_the_request_of_another() {
-    let alone = [COSTLY, COSTLY_LATER].map(|code| (1, 2000, code));
-    let crowds = [COSTLY, COSTLY_LATER, COSTLY_SEND].map(|code| (400, 5, code));
-    for (connections, each, code) in alone.into_iter().chain(crowds) {
+    let kinds = [COSTLY, COSTLY_LATER].map(|code| [(1, 2000, code), (400, 5, code)]);
+    for (connections, each, code) in kinds.concat().into_iter().chain([(1, 2000, COSTLY_SEND)]) {
         let running = start(TransportLimits::default());
         let (mut honest, mut costly) = (running.client().await, BytesMut::new());
         (0..each).for_each(|_| frame::encode(&raw(code, "").one_way(), &mut costly));

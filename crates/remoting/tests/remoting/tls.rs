@@ -462,14 +462,17 @@ fn mutual(
 async fn a_long_chain_is_refused_before_the_search_for_a_path() {
     let dir = TempDir::new().expect("a folder");
     let ours = Authority::new(dir.path(), "ours");
-    let with = |name: &str, further: usize| {
+    // Each letter stands for the certificate of an authority with that name.
+    let with = |name: &str, further: &str| {
         let issued = ours.issue(name, VALID);
-        let [own, root] = [&issued.cert, &ours.trust()].map(std::fs::read_to_string);
-        let chain = own.expect("a file") + &root.expect("a file").repeat(further);
+        let further = further.chars().map(|it| Authority::new(dir.path(), &it.to_string()).trust());
+        let paths = [issued.cert.clone()].into_iter().chain(further);
+        let chain: String = paths.map(|it| std::fs::read_to_string(it).expect("a file")).collect();
         std::fs::write(&issued.cert, chain).expect("a file");
         files(issued)
     };
-    for (of_server, of_client) in [(5, 5), (6, 0), (0, 6)] {
+    let refused = [("abcdef", ""), ("", "abcdef"), ("aaa", ""), ("", "aabb")];
+    for (of_server, of_client) in [("aabcd", "aabcd")].into_iter().chain(refused) {
         let (running, _, tls) = mutual(&ours, with("server", of_server), with("ann", of_client));
         let answer = echo(&client_with(tls), &running, "x").await;
         assert_eq!(answer.is_ok(), of_server == of_client, "{answer:?}");

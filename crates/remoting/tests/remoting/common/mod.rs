@@ -51,7 +51,7 @@ pub(crate) const COLD: i32 = 10_015;
 
 /// Holds its thread for two milliseconds.
 pub(crate) const COSTLY: i32 = 10_016;
-/// Like [`COSTLY`], but the server takes it for a cheap request.
+/// Like [`COSTLY`], with the code of a send.
 pub(crate) const COSTLY_SEND: i32 = RequestCode::SendReplyMessage as i32;
 /// Like [`COSTLY`], but in the future of its answer, which never ends.
 pub(crate) const COSTLY_LATER: i32 = 10_017;
