@@ -27,7 +27,7 @@ use skua_protocol::refusals::{LASTING_MS, Refusal, RefusalLog, RefusedRequest};
 use skua_protocol::service::{BoxFuture, ConnectionId, Peer, Service, ServiceOutcome};
 use skua_protocol::sync::lock;
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, json};
-use skua_remoting::{CallError, RpcHook, ServerCheck, descriptors};
+use skua_remoting::{CallError, FairPermit, FairSemaphore, RpcHook, ServerCheck, descriptors};
 
 use crate::auth_requirement::AuthRequirement;
 use crate::call_timeout::CallTimeout;
@@ -49,6 +49,10 @@ const CLIENT_RESPONSE_TIMEOUT_MS: u64 = 9_000;
 const AUTO_CREATED_QUEUES_MAX: i32 = 4;
 /// Connections to one broker. Linux has about 28,000 ports for them.
 const CONNECTIONS_PER_BROKER_MAX: u64 = 27_000;
+/// Requests that clients may have under way on the proxy's own connection to one server, and the share of one
+/// address. The probes of that server wait behind them.
+const SHARED_CALLS_MAX: usize = 512;
+const SHARED_CALLS_PER_ADDRESS_MAX: usize = 64;
 
 #[derive(Clone)]
 pub(crate) struct ClusterBackend(Arc<ClusterState>);
@@ -78,6 +82,8 @@ struct ClusterState {
     demanded: Option<AuthRequirement>,
     /// For questions to name servers, and for requests that may come after the client's end.
     own: RpcClient,
+    /// The turns of clients on `own`, by the address of the broker. `None` stands for the name servers.
+    turns_on_own: Mutex<HashMap<Option<Arc<str>>, FairSemaphore>>,
     /// The connections of each client.
     clients: Mutex<ConnectionsByClient>,
     connection_shares: Mutex<ConnectionCounts>,
@@ -120,6 +126,7 @@ impl ClusterBackend {
             directory: BrokerDirectory::new(runtime, own.clone(), name_servers, cluster),
             demanded,
             own,
+            turns_on_own: Mutex::default(),
             clients: Mutex::default(),
             connection_shares: Mutex::default(),
             hook,
@@ -253,6 +260,19 @@ impl ClusterState {
         has_room
     }
 
+    /// Waits until the client of `request` may use the connection that all clients share. A signature is not
+    /// checked yet, so the client is known by its address.
+    fn turn_on_own(
+        &self,
+        broker: Option<&Arc<str>>,
+        request: &Command,
+    ) -> impl Future<Output = FairPermit> + use<> {
+        let client = forwarded::client(request).map_or([0; 4].into(), |it| it.ip());
+        let new = || FairSemaphore::new(SHARED_CALLS_MAX, SHARED_CALLS_PER_ADDRESS_MAX);
+        let mut all = lock(&self.turns_on_own);
+        all.entry(broker.cloned()).or_insert_with(new).acquire(QuotaOwner::at(client))
+    }
+
     /// The brokers that may get a request, in the order in which they are tried.
     fn receivers(&self, to: Destination<'_>) -> TargetBrokers {
         match to {
@@ -301,6 +321,10 @@ impl ClusterState {
                     why = Some(no_master(name));
                 }
                 for addr in &masters {
+                    let mut _turn = None;
+                    if of.is_none() && !silence.is_silent(addr) {
+                        _turn = Some(self.turn_on_own(Some(addr), &request).await);
+                    }
                     if silence.is_silent(addr) {
                         why = Some(format!("broker {name} at {addr} does not answer"));
                         continue;
@@ -358,6 +382,17 @@ impl ClusterState {
         }
     }
 
+    /// Asks the name servers for the client of `question`.
+    async fn route(
+        &self,
+        topic: &str,
+        of_any_type: bool,
+        question: &Command,
+    ) -> Result<RouteLookup, Command> {
+        let _turn = self.turn_on_own(None, question).await;
+        self.directory.route(topic, of_any_type).await
+    }
+
     async fn topic(
         &self,
         name: &str,
@@ -365,7 +400,7 @@ impl ClusterState {
         needs: RequiredTopicInfo,
         of_any_type: bool,
     ) -> Result<Option<TopicRoute>, Command> {
-        let RouteLookup { data, group_queues } = self.directory.route(name, of_any_type).await?;
+        let RouteLookup { data, group_queues } = self.route(name, of_any_type, &question).await?;
         let Some(route) = data else {
             // A message would create the topic on another broker, and so move its group.
             if let Some(broker) = group_queues.keys().next() {
@@ -375,7 +410,7 @@ impl ClusterState {
                 )));
             }
             // Brokers whose `autoCreateTopicEnable` is true have this topic.
-            let Some(route) = self.directory.route(AUTO_CREATE_TOPIC, false).await?.data else {
+            let Some(route) = self.route(AUTO_CREATE_TOPIC, false, &question).await?.data else {
                 return Ok(None);
             };
             let mut queues = queues_of(route);

@@ -23,9 +23,7 @@ use skua_remoting::pool::MemoryPools;
 use skua_remoting::proxy_protocol::{self, PREAMBLE_LEN_MAX, ProxyHeader};
 use skua_remoting::tls::{MaybeTlsStream, ServerTls, TLS_HANDSHAKE_BYTE, TlsMode};
 use skua_remoting::wrong_port::Protocol;
-use skua_remoting::{
-    HandoffConnection, ProtocolHandoff, TrustedProxies, canonical, descriptors,
-};
+use skua_remoting::{HandoffConnection, ProtocolHandoff, TrustedProxies, canonical, descriptors};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;

@@ -9,10 +9,10 @@ mod files;
 mod stream;
 mod verify;
 
-use std::pin::pin;
 use std::io;
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
@@ -24,8 +24,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
-use skua_protocol::quota::QuotaOwner;
 use skua_protocol::Millis;
+use skua_protocol::quota::QuotaOwner;
 use skua_protocol::sync::lock;
 use skua_protocol::tolerated::{AccessReport, Tolerance, ToleratedUses};
 use tokio::net::TcpStream;
@@ -156,8 +156,15 @@ impl ServerTls {
     pub fn new(options: ServerTlsOptions) -> Result<Arc<Self>, TlsError> {
         let watched = WatchedFiles::new([&options.own.key, &options.own.cert, &options.trust]);
         let (config, loaded, reloads, tolerated) = <_>::default();
-        let tls =
-            Self { config, loaded, reloads, watched: Mutex::new(watched), tolerated, options, worker_time: WorkerTime::default() };
+        let tls = Self {
+            config,
+            loaded,
+            reloads,
+            watched: Mutex::new(watched),
+            tolerated,
+            options,
+            worker_time: WorkerTime::default(),
+        };
         if tls.has_own_certificate() {
             tls.config.store(Some(Arc::new(tls.load()?)));
         }

@@ -78,7 +78,8 @@ fn check_chain(between: &[CertificateDer<'_>]) -> Result<(), Error> {
     }
     let subjects = BTreeSet::from_iter(between.iter().map(|cert| subject(cert)));
     if subjects.len() + 1 < between.len() {
-        let why = "the peer's chain repeats the names of its authorities: accepted is one repetition";
+        let why =
+            "the peer's chain repeats the names of its authorities: accepted is one repetition";
         return Err(Error::General(why.to_owned()));
     }
     Ok(())
