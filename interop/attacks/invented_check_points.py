@@ -12,7 +12,7 @@ with server:
     acks = frame(200151, {}, json.dumps(dict(brokerName="b", acks=[item] * 10_000)).encode(), eve)
 
     def change(nth):
-        receipt = f"{nth} {now()} {DAY} 0 0 {str(nth).ljust(1000, 'b')} 0 0"
+        receipt = f"{nth} {now()} {DAY} 0 0 {str(nth).ljust(127, 'b')} 0 0"
         fields = dict(consumerGroup=f"Mine{nth}".ljust(1000, "g"), topic="Mine", queueId=0, offset=0, invisibleTime=DAY)
         return frame(200053, dict(fields, extraInfo=receipt), b"", eve).replace(b'"flag":0', b'"flag":2', 1)
 

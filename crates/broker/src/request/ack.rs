@@ -30,6 +30,8 @@ use crate::topic_table::{Topic, queue_id};
 
 /// Maximum number of messages that one item of a batch may acknowledge.
 const BATCH_ACK_MESSAGES_MAX: usize = 4096;
+/// A batch names its broker once, but the record of each of its items has that name.
+const FOREIGN_BROKER_NAME_LEN_MAX: usize = 127;
 
 pub(crate) fn ack(call: &RequestContext<'_>, request: Command) -> HandlerOutcome {
     let RequestContext { broker, peer, now, .. } = *call;
@@ -133,7 +135,10 @@ fn append(
             ReviveEntry::Ack(ack) => (&ack.broker_name, &ack.group),
             ReviveEntry::CheckPoint(it) => (&it.broker_name, &it.group),
         };
-        check_kept("brokerName", broker_name)?;
+        if broker_name.len() > FOREIGN_BROKER_NAME_LEN_MAX && *broker_name != broker.identity.name {
+            let (name, value) = ("brokerName", format!("{} bytes long", broker_name.len()));
+            return Err(RequestError::Parameter { name, value, accepted: "127 bytes" });
+        }
         check_kept("consumerGroup", group)?;
     }
     Ok(broker.pops().append_pop_entries(revive_queue, entries, on_connection, now)?)

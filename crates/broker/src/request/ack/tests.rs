@@ -45,6 +45,9 @@ fn a_batch_acknowledges_what_is_there() {
     };
     let batch = BatchAckBody { acks: vec![item], broker_name: "broker-a".to_owned() };
     let header = skua_protocol::request::BatchAckMessage {};
+    let invented = BatchAckBody { acks: batch.acks.clone(), broker_name: "b".repeat(128) };
+    let answer = test.with_body(&header, json::to_vec(&invented));
+    assert_eq!(answer.code, ResponseCode::InvalidParameter as i32, "{answer:?}");
     let answer = test.with_body(&header, json::to_vec(&batch));
     assert_eq!(answer.code, ResponseCode::Success as i32, "{answer:?}");
     revive_all(&mut test);
