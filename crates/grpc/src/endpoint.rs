@@ -15,7 +15,7 @@ use skua_protocol::request::{
     ChangeMessageInvisibleTime, ChangeMessageInvisibleTimeResponse, GetSubscriptionGroupConfig,
     GetTopicConfig, PopMessage, Request,
 };
-use skua_protocol::service::{BoxFuture, Peer, ServiceOutcome};
+use skua_protocol::service::{BoxFuture, FORWARD_OVERHEAD_BYTES, Peer, ServiceOutcome};
 use skua_protocol::{Command, Millis, json};
 use smallvec::SmallVec;
 
@@ -30,10 +30,6 @@ use crate::metadata_cache::{
 };
 use crate::proto::{Code, Endpoints, MessageQueue, Resource};
 use crate::runtime::{GrpcRuntime, finish};
-
-/// Bytes that a request to another server needs without its fields and its body: the state of its
-/// call, and a short answer.
-const FORWARD_OVERHEAD_BYTES: usize = 8 << 10;
 
 /// Bytes of the longest name of a broker in a call. A receive keeps it.
 const BROKER_NAME_LEN_MAX: usize = 1024;
@@ -231,7 +227,8 @@ impl Endpoint {
         if self.brokers.is_remote() {
             let fields: usize = request.fields.iter().map(|(_, value)| value.len()).sum();
             // The request, its copy in the connection's queue and a receive may outlive the call.
-            let reservation = caller.memory.reserve(FORWARD_OVERHEAD_BYTES + 3 * fields)?;
+            let reservation =
+                caller.memory.reserve(FORWARD_OVERHEAD_BYTES as usize + 3 * fields)?;
             let body = (!request.body.is_empty()).then(|| caller.memory.of_request());
             request.body = keeping(request.body, (reservation, body));
         }

@@ -44,6 +44,8 @@ pub trait Peer: Send + Sync + 'static {
     }
     /// Keeps a clone of `counter` as long as the connection, so that its owner can count connections.
     fn count_in(&self, _counter: &Arc<()>) {}
+    /// Call this in [`Service::serve`] if the request keeps more memory than usual until it is answered.
+    fn count_for_request(&self, _bytes: u32) {}
     /// The address that the client has connected to.
     fn local_addr(&self) -> SocketAddr;
     /// Queues a one-way request to the client. Returns false if the connection has ended or its
@@ -105,6 +107,9 @@ impl ServiceOutcome {
 
 /// The unanswered requests after which a server stops reading a connection.
 pub const REQUESTS_IN_FLIGHT_MAX: usize = 16_384;
+/// Bytes that a request to another server needs without its fields and its body: the state of its call, and a
+/// short answer.
+pub const FORWARD_OVERHEAD_BYTES: u32 = 8 << 10;
 
 /// See [`Service::prefetch`].
 pub type Prefetch = Box<dyn FnOnce() + Send>;

@@ -686,6 +686,7 @@ impl Connection {
 
     fn put_under_way(&mut self, mut ticket: ResponseContext, work: PendingResponse) {
         ticket.has_waited = true;
+        ticket.extra_bytes = self.link().extra_bytes.swap(0, Relaxed);
         self.memory.hold(&ticket);
         let requests =
             if ticket.needs_turn() { &mut self.long_answers } else { &mut self.under_way };

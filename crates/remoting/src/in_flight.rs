@@ -99,6 +99,8 @@ pub(crate) struct ResponseContext {
     pub bytes: usize,
     pub field_count: usize,
     pub header_len: usize,
+    /// See [`Peer::count_for_request`](skua_protocol::service::Peer::count_for_request).
+    pub extra_bytes: u32,
     /// The request waits for a thread or runs on one.
     pub is_job: bool,
     /// Set if the request keeps the bytes of other frames in memory.
@@ -124,6 +126,7 @@ impl ResponseContext {
             bytes,
             field_count,
             header_len: bytes - request.body.len(),
+            extra_bytes: 0,
             is_job: false,
             batch: None,
             permit,

@@ -6,7 +6,8 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::task::{Poll, Waker};
 use std::time::Duration;
@@ -34,6 +35,8 @@ pub(crate) struct ConnectionHandle {
     /// The client's address according to a PROXY preamble.
     proxied_addr: OnceLock<Box<SocketAddr>>,
     user: OnceLock<Arc<str>>,
+    /// The bytes of [`Peer::count_for_request`], until the connection gives them to that request.
+    pub extra_bytes: AtomicU32,
     pub certified_user: OnceLock<Arc<str>>,
     /// See [`Peer::count_in`].
     counter: OnceLock<Arc<()>>,
@@ -111,6 +114,7 @@ impl ConnectionHandle {
             local_addr: canonical(local_addr),
             proxied_addr: OnceLock::new(),
             user: OnceLock::new(),
+            extra_bytes: AtomicU32::new(0),
             certified_user: OnceLock::new(),
             counter: OnceLock::new(),
             handshake: AtomicU64::new(0),
@@ -392,6 +396,10 @@ impl Peer for ConnectionHandle {
             // Another thread may have set the user first. It has checked a signature, too.
             let _ = self.user.set(user.into());
         }
+    }
+
+    fn count_for_request(&self, bytes: u32) {
+        self.extra_bytes.store(bytes, Relaxed);
     }
 
     fn has_ended(&self) -> bool {

@@ -13,7 +13,7 @@ use futures_util::future::{Either, select};
 use skua_acl::forwarded;
 use skua_protocol::command::FLAG_ONE_WAY;
 use skua_protocol::quota::{QuotaOwner, QuotaPermit};
-use skua_protocol::service::{BoxFuture, Peer, ServiceOutcome};
+use skua_protocol::service::{BoxFuture, FORWARD_OVERHEAD_BYTES, Peer, ServiceOutcome};
 use skua_protocol::{Command, Millis, RequestCode};
 
 use super::context::RequestContext;
@@ -159,6 +159,7 @@ pub(super) fn serve(call: &RequestContext<'_>, request: Command) -> ServiceOutco
         Ok(lasting) => lasting,
         Err(refusal) => return ServiceOutcome::Reply(refusal.answer()),
     };
+    call.peer.count_for_request(FORWARD_OVERHEAD_BYTES);
     let request = request.compacted();
     // A request without a client's address would get this broker's signature.
     let mut request = match forwarded::client(&request) {

@@ -182,7 +182,7 @@ impl ConnectionMemory {
 
     /// Counts a request that is not answered at once.
     pub(crate) fn hold(&mut self, ticket: &ResponseContext) {
-        self.short_bytes += copies_of(ticket);
+        self.short_bytes += copies_of(ticket) + u64::from(ticket.extra_bytes);
         if let Some(batch) = ticket.batch {
             *self.batches.entry(batch).or_insert_with(|| {
                 self.short_bytes += u64::from(batch.len);
@@ -212,7 +212,7 @@ impl ConnectionMemory {
     }
 
     pub(crate) fn release(&mut self, ticket: &ResponseContext) {
-        self.short_bytes -= copies_of(ticket);
+        self.short_bytes -= copies_of(ticket) + u64::from(ticket.extra_bytes);
         if let Some(Entry::Occupied(mut requests)) = ticket.batch.map(|it| self.batches.entry(it)) {
             *requests.get_mut() -= 1;
             if *requests.get() == 0 {
