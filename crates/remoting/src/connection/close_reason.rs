@@ -72,6 +72,7 @@ impl CloseReason {
 impl Connection {
     /// Removes the connection from the gauges and logs why it ended.
     pub(super) fn finish(&mut self, end: &CloseReason) {
+        self.worker_turn = None;
         self.set_paused(false);
         self.show_buffered(0);
         self.shared().end_handshake(self.link());
