@@ -30,6 +30,8 @@ const WRAPPED_REQUEST_CODE: i32 = 779_000;
 /// The fields of a wrapped request with its own code, and with the [`RequiredAuth`].
 const WRAPPED_CODE_FIELD: &str = "AccessWrappedCode";
 const REQUIRED_AUTH_FIELD: &str = "AccessDemand";
+/// See [`mark_shared`].
+const SHARED_FIELD: &str = "AccessShared";
 /// See [`SignatureAge::Any`].
 const ANY_AGE_FIELD: &str = "AccessAnyAge";
 
@@ -105,6 +107,18 @@ pub fn mark_call(request: Command, client: SocketAddr, caller: Option<GrpcCaller
         request.fields.set(SIGNATURE_FIELD, signature);
     }
     request
+}
+
+/// Notes that a proxy sends the request on a connection that all its clients share.
+pub fn mark_shared(request: &mut Command) {
+    request.fields.set(SHARED_FIELD, "true");
+}
+
+/// Returns true if the connection must not count for the user of this request. Ask before the request is
+/// admitted, and believe it afterwards, because only a proved proxy may send the text of a signature.
+pub fn is_shared(request: &Command) -> bool {
+    let has = |field| request.fields.get(field).is_some();
+    is_forwarded(request) && has(SHARED_FIELD) && has(SIGNED_TEXT_FIELD)
 }
 
 /// How old the signature of a gRPC call may be.

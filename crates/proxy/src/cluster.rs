@@ -302,8 +302,11 @@ impl ClusterState {
         let silence = self.directory.silent_brokers();
         // A broker would take a request without this mark for one of the user in the proxy's certificate.
         let is_marked = self.hook.is_some() || forwarded::is_forwarded(&request);
-        let request =
+        let mut request =
             if is_marked { request } else { forwarded::mark(request, ([0; 4], 0).into()) };
+        if of.is_none() {
+            forwarded::mark_shared(&mut request);
+        }
         let request = match &self.demanded {
             Some(demanded) => demanded.wrap(request),
             None => request,

@@ -90,14 +90,18 @@ impl AuthorizingService {
         }
         let is_from_replica =
             forwarded::is_forwarded(&request) && has_replica_at(&self.broker, from.ip());
-        let certified = peer.certified_user();
+        let (certified, is_shared) = (peer.certified_user(), forwarded::is_shared(&request));
         let arrival =
             RequestOrigin { certified, from, to: peer.local_addr(), now, is_from_replica };
         match self.authorizer.admit(&mut request, arrival) {
             Ok(visitor) => {
                 let mut holder = None;
                 if let Some(user) = self.authorizer.user_of(&request) {
-                    peer.signed_by(user);
+                    if !is_shared {
+                        peer.signed_by(user);
+                    } else if let Some(brokers) = self.authorizer.brokers() {
+                        peer.signed_by(brokers.access_key());
+                    }
                     // Each forwarded request counts for its own user.
                     holder =
                         forwarded::is_forwarded(&request).then(|| QuotaOwner::User(user.into()));
