@@ -225,9 +225,10 @@ impl<'a> Attack<'a> {
         let start = self.sent_bytes();
         for nth in 0..FLOOD_REQUESTS {
             let sent = self.sent_bytes() - start;
-            // Most floods leave nothing in memory. They end early, to save time.
+            // Most floods leave nothing in memory. Those of the usual length end early, to save time.
             let has_begun = sent > FLOOD_BYTES / 8 || nth > FLOOD_REQUESTS / 8;
-            let is_harmless = has_begun && self.cluster.memory_mib() < memory_before + 4;
+            let is_harmless =
+                has_begun && bytes <= FLOOD_BYTES && self.cluster.memory_mib() < memory_before + 4;
             if sent > bytes || is_harmless || self.send(&case)?.is_none() {
                 break;
             }
