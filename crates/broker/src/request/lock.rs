@@ -9,15 +9,22 @@ use crate::broker::Broker;
 use crate::error::RequestError;
 use crate::tables::quota::TableWriter;
 
-/// The body of a lock request, if it can be read.
-fn asks(request: &Command) -> Option<LockBatch> {
-    json::from_slice(&request.body).ok()
+/// A request holds the table of locks and its thread for all its queues.
+const QUEUES_PER_REQUEST_MAX: usize = 20_000;
+
+fn read_body(request: &Command) -> Result<LockBatch, RequestError> {
+    let body: LockBatch = json::from_slice(&request.body)?;
+    if body.mq_set.len() > QUEUES_PER_REQUEST_MAX {
+        let value = format!("a list of {} queues", body.mq_set.len());
+        return Err(RequestError::Parameter { name: "mqSet", value, accepted: "20000 queues" });
+    }
+    Ok(body)
 }
 
 /// The answer has the queues whose lock was granted. It is an error only if there was no room for any.
 pub(crate) fn take(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let RequestContext { broker, now, .. } = *call;
-    let LockBatch { client_id, consumer_group, mq_set, .. } = json::from_slice(&request.body)?;
+    let LockBatch { client_id, consumer_group, mq_set, .. } = read_body(&request)?;
     for (name, value) in [("clientId", &client_id), ("consumerGroup", &consumer_group)] {
         if value.is_empty() {
             return Err(RequestError::MissingMember(name));
@@ -42,7 +49,7 @@ pub(super) fn copy_from_master(
     request: &Command,
     answer: &Command,
 ) {
-    let Some(LockBatch { client_id, consumer_group: group, mq_set, .. }) = asks(request) else {
+    let Ok(LockBatch { client_id, consumer_group: group, mq_set, .. }) = read_body(request) else {
         return;
     };
     let locks = &broker.tables.locks;
@@ -57,7 +64,7 @@ pub(super) fn copy_from_master(
 
 pub(crate) fn give_back(call: &RequestContext<'_>, request: Command) -> HandlerResult {
     let RequestContext { broker, now, .. } = *call;
-    let LockBatch { client_id, consumer_group, mq_set, .. } = json::from_slice(&request.body)?;
+    let LockBatch { client_id, consumer_group, mq_set, .. } = read_body(&request)?;
     let queues: Vec<_> = mq_set.into_iter().collect();
     broker.tables.locks.give_back(&consumer_group, &queues, &client_id);
     broker.scheduler().wake_to_log_tables(now);

@@ -97,6 +97,18 @@ fn a_tenant_gets_only_its_share_of_each_table() {
 }
 
 #[test]
+fn a_request_about_too_many_locks_is_refused() {
+    let (test, eve) = (TestBroker::new(), peer(8, "eve"));
+    let queue = |id| json!({"topic": "None", "brokerName": "b", "queueId": id});
+    let queues = Vec::from_iter((0..20_001).map(queue));
+    let body = json!({"clientId": "c", "consumerGroup": "eve", "mqSet": queues});
+    for code in [RequestCode::LockBatchMq, RequestCode::UnlockBatchMq] {
+        let answer = ask(&test, &eve, with_body(code, &body));
+        assert!(answer.remark.is_some_and(|it| it.contains("20001 queues")), "{code:?}");
+    }
+}
+
+#[test]
 fn full_tables_stop_no_consumer_and_a_deletion_makes_room() {
     let (test, eve) = (TestBroker::with(SMALL), peer(1, "eve"));
     fill(&test, &eve, wide_topic);
