@@ -309,7 +309,13 @@ impl Client {
 
     async fn connect(&self, addr: &str, due: Instant) -> Result<Arc<ConnectionHandle>, DialError> {
         let link = |candidate| async move {
-            let socket = dial::connect(candidate).await?;
+            let mut socket = dial::connect(candidate).await?;
+            if let Some(holder) = &self.0.shared.proxied_for {
+                let connections = &self.0.shared.limits.pools.connections;
+                let admitted = crate::descriptors::admit(socket, holder, connections).await;
+                let refusal = || std::io::Error::other(crate::descriptors::TOO_FEW_DESCRIPTORS);
+                socket = admitted.ok_or_else(refusal)?;
+            }
             if self.0.limits_silence {
                 dial::set_dead_peer_timeout(&socket)?;
             }

@@ -24,7 +24,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The reason for a client that [`admit`] refuses.
 pub const TOO_FEW_DESCRIPTORS: &str =
-    "the process has too few file descriptors left, and this address has most connections";
+    "the process has too few file descriptors left, and this client has most connections";
 
 /// The kind of program that opened a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,7 +50,7 @@ fn is_reserved(socket: &impl AsRawFd, by: ConnectionPurpose) -> bool {
     number >= max.saturating_sub(kept)
 }
 
-/// Returns the socket of a client with a number outside of the reserve. If none is free, the client with most
+/// Returns a socket that a client has caused, accepted or dialled, with a number outside of the reserve. If none is free, the client with most
 /// connections loses some. Returns `None` if that client is `holder`.
 pub async fn admit(
     socket: TcpStream,
