@@ -1,8 +1,8 @@
 //! Requests that are answered later.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -21,6 +21,9 @@ use crate::worker_time::TimeSlice;
 thread_local! {
     /// Set during [`InFlightRequests::poll_next`], because the library polls many requests in one call.
     static SLICE: Cell<Option<TimeSlice>> = const { Cell::new(None) };
+    /// The requests that this call has had no time for. If each woke itself, the library would put the first ones
+    /// behind the others, and a replica would forward sends in the wrong order.
+    static POSTPONED: RefCell<Vec<Waker>> = const { RefCell::new(Vec::new()) };
 }
 
 /// Requests of one connection. An empty set needs no memory until its first use, because many
@@ -87,6 +90,9 @@ impl InFlightRequests {
         SLICE.set(Some(*slice));
         let next = requests.poll_next_unpin(cx);
         *slice = SLICE.take().unwrap_or(*slice);
+        if slice.was_cut {
+            POSTPONED.take().into_iter().for_each(Waker::wake);
+        }
         next
     }
 }
@@ -208,7 +214,7 @@ impl Future for InFlightRequest {
             let has_time = slice.has_time();
             SLICE.set(Some(TimeSlice { is_used: true, ..slice }));
             if !has_time {
-                cx.waker().wake_by_ref();
+                POSTPONED.with_borrow_mut(|all| all.push(cx.waker().clone()));
                 return Poll::Pending;
             }
         }

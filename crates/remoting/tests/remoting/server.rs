@@ -74,6 +74,20 @@ async fn few_costly_requests_of_one_client_are_served_before_the_request_of_anot
     }
 }
 
+/// A replica forwards a send in the first poll of its future.
+#[tokio::test]
+async fn requests_in_flight_start_in_their_order_across_time_slices() {
+    let running = start(TransportLimits::default());
+    let (mut client, mut requests) = (running.client().await, BytesMut::new());
+    for opaque in 0..30 {
+        frame::encode(&Command { opaque, ..raw(COSTLY_LATER, "") }, &mut requests);
+    }
+    client.send_bytes(&requests).await;
+    let started = || running.service.first_polls.lock().expect("no panic").clone();
+    until("the start of all requests", || started().len() == 30).await;
+    assert_eq!(started(), Vec::from_iter(0..30));
+}
+
 #[tokio::test]
 async fn one_way_requests_are_served_after_their_client_has_reset_the_connection() {
     let running = start(TransportLimits::default());

@@ -63,6 +63,8 @@ pub(crate) struct TestService {
     pub one_way: AtomicU64,
     /// The costly requests that have held a thread.
     pub costly: AtomicU64,
+    /// The opaques of [`COSTLY_LATER`], in the order of their work.
+    pub first_polls: Mutex<Vec<i32>>,
     /// Requests since the end of the last round.
     pub in_round: AtomicU64,
     pub closed: Mutex<Vec<ConnectionId>>,
@@ -131,6 +133,7 @@ impl Service for TestService {
             }
             COSTLY_LATER => ServiceOutcome::Later(Box::pin(async move {
                 self.do_costly_work();
+                self.first_polls.lock().expect("no test panics with it").push(request.opaque);
                 std::future::pending().await
             })),
             PARK | PARK_SEND => {
