@@ -181,6 +181,8 @@ pub fn is_closed_to_senders(topic: &str) -> bool {
         METADATA_TOPIC,
     ]
     .contains(&topic)
+        // The broker would deliver any message that a forged check point names.
+        || topic.starts_with(REVIVE_PREFIX)
 }
 
 /// Why a name is refused; the text is Java's, clients show it.

@@ -133,6 +133,14 @@ fn the_retries_of_a_dead_letter_count_from_zero() {
 }
 
 #[test]
+fn no_client_can_send_a_check_point() {
+    let test = with_topic("");
+    let send = test.message(&test.broker.pop.revive_topic, 0, "TAGS\u{1}ck");
+    let answer = test.with_body(&send, "{}");
+    assert!(answer.remark.is_some_and(|it| it.contains("is forbidden")));
+}
+
+#[test]
 fn check_points_count_before_the_reviver_has_read_them() {
     let mut test = with_topic("");
     test.send("T", 0, "", "a");
