@@ -365,10 +365,9 @@ async fn connection(
 ) -> anyhow::Result<()> {
     socket.set_nodelay(true)?;
     let local = canonical(socket.local_addr()?);
-    let opened = Box::pin(timeout(PROTOCOL_DETECT_TIMEOUT, open(socket, shared))).await;
+    let opened = Box::pin(timeout(PROTOCOL_DETECT_TIMEOUT, open(socket, shared, held))).await;
     let (stream, remote) = opened.context("nothing came")??;
     let ends = ConnectionAddrs { remote, local };
-    held.is_of(QuotaOwner::at(ends.remote.ip()));
     serve(stream, ends, shared, held).await
 }
 
@@ -418,6 +417,7 @@ where
 async fn open(
     mut socket: TcpStream,
     shared: &GrpcServerState,
+    held: &Arc<Connection>,
 ) -> anyhow::Result<(MaybeTlsStream, SocketAddr)> {
     let mut seen = vec![0; 256];
     let mut proxied = None;
@@ -446,6 +446,7 @@ async fn open(
     let is_tls = seen[0] == TLS_HANDSHAKE_BYTE;
     let remote = canonical(socket.peer_addr()?);
     let client = proxied.filter(|_| shared.proxies.include(remote.ip())).map_or(remote, canonical);
+    held.is_of(QuotaOwner::at(client.ip()));
     let refuse = |fault, remark: &str| {
         shared.endpoint.record_refused_connection(client.ip(), fault, remark);
         anyhow::anyhow!("{remark}")
@@ -459,7 +460,10 @@ async fn open(
             Err(tls_fault("plain text at the gRPC port, which tls.server.mode=enforcing refuses"))
         }
         _ if is_tls => {
-            shared.tls.accept(socket).await.map_err(|cause| tls_fault(&cause.to_string()))
+            held.begin_handshake();
+            let accepted = shared.tls.accept(socket).await;
+            held.end_handshake();
+            accepted.map_err(|cause| tls_fault(&cause.to_string()))
         }
         _ if Protocol::of(&seen) == Some(Protocol::Remoting) => {
             let refusal = refuse(ConnectionFault::WrongPort, Protocol::Remoting.advice());

@@ -53,6 +53,8 @@ const EVICTION_SCAN_INTERVAL_MS: u64 = 100;
 /// All connections of the port.
 pub(crate) struct ConnectionTable {
     open: Mutex<HashMap<u64, Arc<Connection>>>,
+    /// Those with an unfinished TLS handshake.
+    handshakes: Mutex<HashMap<u64, Arc<Connection>>>,
     next: AtomicU64,
     /// Calls that have not ended.
     calls: AtomicU64,
@@ -103,6 +105,7 @@ impl ConnectionTable {
     pub(crate) fn new(budget: MemoryBudget, pools: MemoryPools) -> Arc<Self> {
         Arc::new(Self {
             open: Mutex::default(),
+            handshakes: Mutex::default(),
             next: AtomicU64::new(1),
             calls: AtomicU64::new(0),
             budget,
@@ -244,6 +247,7 @@ impl Evictable for Connection {
 impl Drop for OpenConnection {
     fn drop(&mut self) {
         lock(&self.0.all.open).remove(&self.0.id);
+        self.0.end_handshake();
         lock(&self.0.permit).take();
     }
 }
@@ -259,6 +263,22 @@ impl Connection {
     /// The wrong signatures at this port, and the id that this connection has there.
     pub(crate) fn trials(&self) -> (&AuthThrottle, ConnectionId) {
         (&self.all.trials, ConnectionId(self.id))
+    }
+
+    /// At the limit of TLS handshakes, closes the oldest ones of the client that has most.
+    pub(crate) fn begin_handshake(self: &Arc<Self>) {
+        let (mut all, limit) = (lock(&self.all.handshakes), self.all.budget.tls_handshakes());
+        if all.len() >= limit {
+            for part in evict(all.values().map(|one| one.part(1, one.id)), room(limit as u64)) {
+                all.remove(&part.id.id);
+                part.id.close();
+            }
+        }
+        all.insert(self.id, self.clone());
+    }
+
+    pub(crate) fn end_handshake(&self) {
+        lock(&self.all.handshakes).remove(&self.id);
     }
 
     pub(super) fn holder(&self) -> QuotaOwner {

@@ -156,3 +156,20 @@ fn calls_wait_while_answers_are_unread() {
     drop(answer);
     assert!(waits.as_mut().poll(context).is_ready());
 }
+
+#[tokio::test]
+async fn the_oldest_handshakes_of_the_client_with_most_give_way() {
+    let all = connections();
+    let begin = |last| {
+        let place = all.enter(at(last)).expect("a place");
+        place.0.begin_handshake();
+        place
+    };
+    let is_closed = |one: &OpenConnection| one.0.closed().now_or_never().is_some();
+    let (other, finished) = (begin(2), begin(1));
+    finished.0.end_handshake();
+    let many = Vec::from_iter((0..all.budget.tls_handshakes()).map(|_| begin(1)));
+    assert_eq!([&other, &finished, &many[0]].map(is_closed), [false, false, true]);
+    drop((other, many));
+    assert!(lock(&all.handshakes).is_empty());
+}
