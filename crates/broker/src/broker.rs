@@ -46,6 +46,7 @@ use skua_tiered::TieredStore;
 
 use crate::address_warnings::AddressWarnings;
 use crate::audit_log::AuditLog;
+use crate::backpressure::Backpressure;
 use crate::client::{ConsumerRegistry, ProducerRegistry, PulledSubscriptions};
 use crate::clock::BrokerClock;
 use crate::cold_data::ColdDataFlowControl;
@@ -128,6 +129,7 @@ pub struct Broker {
     pub(crate) address_warnings: AddressWarnings,
     /// The bytes of the long polls that wait at the master for clients of this broker.
     pub(crate) forwarded_polls: FairQuota,
+    pub(crate) backpressure: Backpressure,
     /// Counts the answers to forwarded requests that came after their master was replaced.
     pub(crate) former_master_answers: AtomicU64,
     /// The bytes of the requests that collect answers from all members of a group.
@@ -279,6 +281,7 @@ impl Broker {
             authorizer,
             address_warnings: AddressWarnings::default(),
             forwarded_polls: FairQuota::default(),
+            backpressure: Backpressure::default(),
             former_master_answers: AtomicU64::new(0),
             collected_answers: FairQuota::default(),
             request_filters: FairQuota::default(),

@@ -8,6 +8,7 @@
 
 mod address_warnings;
 mod audit_log;
+mod backpressure;
 mod broker;
 mod client;
 mod clock;
@@ -37,6 +38,7 @@ mod lite;
 mod long_poll;
 mod master_client;
 mod outage;
+mod pending_records;
 mod pop;
 mod proxy_reports;
 mod queue_locks;

@@ -133,6 +133,11 @@ pub trait BrokerBackend: Send + Sync + 'static {
         None
     }
 
+    /// Calls [`Service::backpressure`] of the broker in this process, if there is one.
+    fn backpressure(&self, _peer: &dyn Peer, _request: &Command) -> Option<BoxFuture<()>> {
+        None
+    }
+
     /// Calls [`Service::round_ended`] of the broker in this process, if there is one.
     fn round_ended(&self) {}
 
@@ -269,6 +274,10 @@ impl BrokerBackend for LocalBroker {
 
     fn prefetch(&self, request: &Command) -> Option<Prefetch> {
         self.service.clone().prefetch(request)
+    }
+
+    fn backpressure(&self, peer: &dyn Peer, request: &Command) -> Option<BoxFuture<()>> {
+        self.service.backpressure(peer, request)
     }
 
     fn round_ended(&self) {

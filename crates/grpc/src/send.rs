@@ -72,6 +72,11 @@ impl Endpoint {
                 GrpcError::check(&self.finish(&client, ServiceOutcome::Blocking(work)).await)?;
             }
         }
+        if let Some(wait) =
+            requests.first().and_then(|it| self.brokers.backpressure(&*client, &it.1))
+        {
+            wait.await;
+        }
         // All are stored, in order, before any answer is waited for: one flush does for them.
         let mut started = InlineVec::with_capacity(requests.len());
         // Requests that create the topic or go to another server could overtake each other.

@@ -125,6 +125,12 @@ pub trait Service: Send + Sync + 'static {
         None
     }
 
+    /// Returns a wait if the sender of this request is too fast. The caller serves this request and the later ones
+    /// of the connection afterwards. It must poll the wait whenever it is woken, because others may wait behind it.
+    fn backpressure(&self, _peer: &dyn Peer, _request: &Command) -> Option<BoxFuture<()>> {
+        None
+    }
+
     /// Handles one request. Runs on the connection's task, so it must not block. `now` is the time
     /// of the wall clock. The caller sets the answer's `opaque` and codec.
     fn serve(

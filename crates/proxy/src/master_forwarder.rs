@@ -11,7 +11,7 @@ use skua_config::Settings;
 use skua_grpc::{BrokerBackend, Destination};
 use skua_node::Runtime;
 use skua_node::runtime::Task;
-use skua_protocol::service::{ConnectionId, Peer, Prefetch, Service, ServiceOutcome};
+use skua_protocol::service::{BoxFuture, ConnectionId, Peer, Prefetch, Service, ServiceOutcome};
 use skua_protocol::{Command, Millis};
 use skua_remoting::ServerCheck;
 
@@ -71,6 +71,10 @@ impl Service for MasterForwarder {
 
     fn prefetch(self: Arc<Self>, request: &Command) -> Option<Prefetch> {
         self.broker.clone().prefetch(request)
+    }
+
+    fn backpressure(&self, peer: &dyn Peer, request: &Command) -> Option<BoxFuture<()>> {
+        self.broker.backpressure(peer, request)
     }
 
     fn round_ended(&self) {

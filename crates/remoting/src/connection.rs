@@ -22,7 +22,7 @@ use futures_util::future::select;
 use skua_protocol::command::{Command, FLAG_RESPONSE, HeaderCodec};
 use skua_protocol::frame::{self, REQUEST_HEADER_LEN_MAX};
 use skua_protocol::pushes::Outbox;
-use skua_protocol::service::{ConnectionId, Peer, ServiceOutcome};
+use skua_protocol::service::{BoxFuture, ConnectionId, Peer, ServiceOutcome};
 use skua_protocol::{Millis, RequestCode, ResponseCode};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::sync::oneshot;
@@ -111,12 +111,13 @@ struct Connection {
 // An idle connection costs little more than this.
 const _: () = assert!(size_of::<Connection>() <= 664);
 
-/// A request that waits for memory for its answer, for files from the disk, or after that for a turn.
+/// A request that waits for memory for its answer, for files from the disk, or because its sender is too fast.
 /// The connection serves no later request meanwhile.
 struct DeferredRequest {
     ticket: ResponseContext,
     request: Command,
     prefetch: Option<oneshot::Receiver<JobAdmission>>,
+    backpressure: Option<BoxFuture<()>>,
 }
 
 /// Counts a job in the metrics while it waits for a thread.
@@ -482,9 +483,14 @@ impl Connection {
                 self.answer(&ticket, Command::error(ResponseCode::SystemBusy, why));
             } else {
                 let prefetch = self.start_prefetch(&command);
-                if prefetch.is_some() || ticket.waits_for_turn() && !self.has_turn(cx) {
+                let backpressure = self.shared().service.backpressure(&*self.peer, &command);
+                if prefetch.is_some()
+                    || backpressure.is_some()
+                    || ticket.waits_for_turn() && !self.has_turn(cx)
+                {
                     self.memory.hold(&ticket);
-                    let deferred = DeferredRequest { ticket, request: command, prefetch };
+                    let deferred =
+                        DeferredRequest { ticket, request: command, prefetch, backpressure };
                     self.resume(cx, Box::new(deferred), wall_now);
                 } else {
                     self.serve(ticket, command, wall_now);
@@ -544,7 +550,9 @@ impl Connection {
             return self.answer(&next.ticket, overloaded.refusal(&self.shared().metrics));
         }
         next.prefetch.take_if(|_| prefetched.is_some_and(|it| it.is_ready()));
+        next.backpressure.take_if(|wait| wait.as_mut().poll(cx).is_ready());
         if next.prefetch.is_some()
+            || next.backpressure.is_some()
             || !self.tally.frames.has_time()
             || next.ticket.waits_for_turn() && !self.has_turn(cx)
         {

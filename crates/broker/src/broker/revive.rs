@@ -106,7 +106,11 @@ impl PopReviver<'_> {
             };
             for (entry, receipt) in entries.iter().zip(receipts) {
                 if let ReviveEntry::CheckPoint(CheckPoint { group, broker_name, .. }) = entry {
-                    lock(&self.pop.unread).add(receipt.end, group, weight(group, broker_name));
+                    lock(&self.pop.unread).add(
+                        receipt.end,
+                        group.into(),
+                        weight(group, broker_name),
+                    );
                 }
             }
             Ok(())

@@ -15,7 +15,6 @@ pub(crate) mod resume;
 pub(crate) mod revive;
 #[cfg(test)]
 mod simulation;
-pub(crate) mod unread;
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
@@ -27,13 +26,14 @@ use skua_protocol::quota::{QuotaOwner, may_take, table_limit};
 use skua_protocol::sync::{lock, try_lock};
 use skua_protocol::{Millis, PhysicalOffset, QueueId};
 use skua_store::{AppendReceipt, Epoch};
+use smol_str::SmolStr;
 
 use crate::clock::WakeupTime;
 use crate::group_queue::GroupQueue;
 use crate::group_users::GroupUsers;
+use crate::pending_records::PendingRecords;
 use resume::ResumeOffsets;
 use revive::ReviveQueueState;
-use unread::UnreadCheckPoints;
 
 /// Longest time for which a popped message is invisible. RocketMQ's timer takes no longer delays
 /// (the default of `timerMaxDelaySec`).
@@ -52,7 +52,9 @@ pub(crate) struct PopState {
     pub revivals: Box<[Mutex<ReviveQueueState>]>,
     /// Check points that were pending in all queues after the last round. Those with long names count as several.
     pub pending: AtomicUsize,
-    pub unread: Mutex<UnreadCheckPoints>,
+    /// The check points that the reviver has not read yet, by their groups. They count too, because a client
+    /// could else write any number of them while the reviver is behind.
+    pub unread: Mutex<PendingRecords<SmolStr>>,
     /// When the revive topic is read next, if it has new entries.
     pub read_at: WakeupTime,
     /// The end of the log when check points were due, and that time. Acknowledgements before this

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use futures_util::future::{join, select};
 use skua_protocol::permission::RequiredPermission;
-use skua_protocol::service::{BoxFuture, ServiceOutcome};
+use skua_protocol::service::{BoxFuture, Peer, ServiceOutcome};
 use skua_protocol::{Command, ResponseCode};
 use skua_store::note_appends;
 
@@ -75,7 +75,7 @@ pub(super) fn serve_with(
         has_new_topics: false,
         may_block: false,
     };
-    run(call.broker, commit, request.is_one_way(), || handler(request))
+    run(call.broker, call.peer, commit, request.is_one_way(), || handler(request))
 }
 
 /// Runs the handler on the thread that its row names.
@@ -113,11 +113,17 @@ fn note<T>(commit: &mut Commit, work: impl FnOnce() -> T) -> T {
 
 fn run(
     broker: &Arc<Broker>,
+    peer: &Arc<dyn Peer>,
     mut commit: Commit,
     is_one_way: bool,
     work: impl FnOnce() -> ServiceOutcome,
 ) -> ServiceOutcome {
-    match note(&mut commit, work) {
+    let start = broker.store.appended();
+    let outcome = note(&mut commit, work);
+    if let Some(end) = commit.end {
+        broker.backpressure.count(broker, (start, end), || peer.holder());
+    }
+    match outcome {
         ServiceOutcome::Reply(answer) => match await_commit(broker, commit, is_one_way, answer) {
             Wait::Ready(answer) => ServiceOutcome::Reply(answer),
             Wait::Later(later) => ServiceOutcome::Later(later),
@@ -132,9 +138,11 @@ fn run(
             }))
         }
         ServiceOutcome::Blocking(work) => {
-            let broker = broker.clone();
+            let (broker, peer) = (broker.clone(), peer.clone());
             commit.may_block = true;
-            ServiceOutcome::Blocking(Box::new(move || run(&broker, commit, is_one_way, work)))
+            ServiceOutcome::Blocking(Box::new(move || {
+                run(&broker, &peer, commit, is_one_way, work)
+            }))
         }
     }
 }

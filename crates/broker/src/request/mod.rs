@@ -54,10 +54,11 @@ mod waiting;
 
 use std::sync::{Arc, OnceLock};
 
-use skua_acl::forwarded;
+use skua_acl::{ACCESS_KEY, forwarded};
 use skua_protocol::permission::RequiredPermission;
-use skua_protocol::request_code::ServerKind;
-use skua_protocol::service::{ConnectionId, Peer, Prefetch, Service, ServiceOutcome};
+use skua_protocol::quota::QuotaOwner;
+use skua_protocol::request_code::{RequestEffect, ServerKind};
+use skua_protocol::service::{BoxFuture, ConnectionId, Peer, Prefetch, Service, ServiceOutcome};
 use skua_protocol::{Command, Millis, QueueId, RequestCode};
 
 use crate::broker::Broker;
@@ -95,6 +96,23 @@ impl Service for Broker {
                 broker.store.max_offset(&topic, queue);
             }
         }))
+    }
+
+    fn backpressure(&self, peer: &dyn Peer, request: &Command) -> Option<BoxFuture<()>> {
+        let is_read = |code: RequestCode| code.effect() == RequestEffect::Reads;
+        if !self.backpressure.is_active()
+            || RequestCode::from_i32(request.code).is_some_and(is_read)
+        {
+            return None;
+        }
+        // The first signature of a connection is not checked yet. A false name only makes its sender wait.
+        let owner = match (peer.holder(), request.fields.get(ACCESS_KEY)) {
+            (QuotaOwner::Address(_), Some(user)) if self.authorizer.is_enabled() => {
+                QuotaOwner::User(user.into())
+            }
+            (holder, _) => holder,
+        };
+        self.backpressure.wait(owner)
     }
 
     fn serve(

@@ -72,7 +72,8 @@ impl CloseReason {
 impl Connection {
     /// Removes the connection from the gauges and logs why it ended.
     pub(super) fn finish(&mut self, end: &CloseReason) {
-        self.worker_turn = None;
+        // Others may wait behind these.
+        (self.worker_turn, self.deferred) = (None, None);
         self.set_paused(false);
         self.show_buffered(0);
         self.shared().end_handshake(self.link());

@@ -17,7 +17,7 @@ use skua_protocol::names::SKUA_NAMESPACE;
 use skua_protocol::permission::RequiredPermission;
 use skua_protocol::quota::QuotaOwner;
 use skua_protocol::request::{Vouch, VouchResponse};
-use skua_protocol::service::{ConnectionId, Peer, Prefetch, Service, ServiceOutcome};
+use skua_protocol::service::{BoxFuture, ConnectionId, Peer, Prefetch, Service, ServiceOutcome};
 use skua_protocol::{Command, Millis, RequestCode, ResponseCode, frame};
 use skua_remoting::{FairSemaphore, WorkerTime};
 use smol_str::SmolStr;
@@ -265,6 +265,10 @@ impl Service for AuthorizingService {
 
     fn prefetch(self: Arc<Self>, request: &Command) -> Option<Prefetch> {
         self.service.clone().prefetch(request)
+    }
+
+    fn backpressure(&self, peer: &dyn Peer, request: &Command) -> Option<BoxFuture<()>> {
+        self.service.backpressure(peer, request)
     }
 
     fn round_ended(&self) {

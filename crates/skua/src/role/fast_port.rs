@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use skua_broker::{Broker, is_consuming};
-use skua_protocol::service::{ConnectionId, Peer, Prefetch, Service, ServiceOutcome};
+use skua_protocol::service::{BoxFuture, ConnectionId, Peer, Prefetch, Service, ServiceOutcome};
 use skua_protocol::{Command, Millis, ResponseCode};
 
 pub(crate) struct VipChannelService(pub Arc<Broker>);
@@ -28,6 +28,10 @@ impl Service for VipChannelService {
 
     fn prefetch(self: Arc<Self>, request: &Command) -> Option<Prefetch> {
         self.0.clone().prefetch(request)
+    }
+
+    fn backpressure(&self, peer: &dyn Peer, request: &Command) -> Option<BoxFuture<()>> {
+        self.0.backpressure(peer, request)
     }
 
     fn round_ended(&self) {

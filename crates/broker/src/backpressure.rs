@@ -1,0 +1,173 @@
+//! Slows down a user who writes faster than the replicas copy.
+//!
+//! A send is answered when the replicas have the log up to its record. So the records of all users wait behind
+//! those of the fastest one, and would time out. That user's requests wait before they are served instead.
+
+use std::collections::HashMap;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, Weak};
+
+use skua_protocol::quota::QuotaOwner;
+use skua_protocol::service::BoxFuture;
+use skua_protocol::sync::lock;
+use skua_protocol::{Millis, PhysicalOffset};
+use skua_store::Epoch;
+
+use crate::broker::Broker;
+use crate::pending_records::PendingRecords;
+
+/// Records count for their users only beyond so many unconfirmed bytes, so that usual requests take no lock.
+/// Each user may then have as many again.
+const UNCONFIRMED_BYTES_MAX: u64 = 8 << 20;
+const POLL_INTERVAL_MS: i64 = 5;
+/// If nothing is confirmed for this time, a replica is away. Then no wait would help, and requests must get the
+/// answers that say so.
+const STALL_MS: i64 = 1000;
+
+#[derive(Default)]
+pub(crate) struct Backpressure {
+    /// False while `state` has neither records nor waiting requests.
+    is_active: AtomicBool,
+    state: Mutex<BackpressureState>,
+}
+
+#[derive(Default)]
+struct BackpressureState {
+    /// For the waits, so that usual requests need no clone of it.
+    broker: Weak<Broker>,
+    /// The epoch of `unconfirmed`. A former master may have lost these records.
+    epoch: Option<Epoch>,
+    unconfirmed: PendingRecords<QuotaOwner>,
+    /// The confirmed offset, and since when it has not moved, on the monotonic clock.
+    progress: Option<(PhysicalOffset, Millis)>,
+    /// The waiting requests of a user take this lock in their order.
+    lines: HashMap<QuotaOwner, Arc<tokio::sync::Mutex<()>>>,
+}
+
+impl BackpressureState {
+    fn update(&mut self, broker: &Broker) {
+        let (epoch, confirmed) = (broker.replication.epoch(), broker.store.confirmed());
+        if std::mem::replace(&mut self.epoch, epoch) != epoch {
+            self.unconfirmed = PendingRecords::default();
+        }
+        self.unconfirmed.remove_until(confirmed);
+        let now = broker.clock.monotonic(broker.clock.now());
+        self.progress.take_if(|(offset, _)| *offset != confirmed);
+        if now.since(self.progress.get_or_insert((confirmed, now)).1) > STALL_MS {
+            self.unconfirmed = PendingRecords::default();
+        }
+    }
+
+    fn is_over_limit(&self, owner: &QuotaOwner) -> bool {
+        self.unconfirmed.weight_of(owner) as u64 >= UNCONFIRMED_BYTES_MAX
+    }
+}
+
+impl Backpressure {
+    /// Counts the records of a request. They are between `start` and `end` in the log.
+    #[inline]
+    pub(crate) fn count(
+        &self,
+        broker: &Arc<Broker>,
+        (start, end): (PhysicalOffset, PhysicalOffset),
+        owner: impl FnOnce() -> QuotaOwner,
+    ) {
+        if end > start && end.0.saturating_sub(broker.store.confirmed().0) > UNCONFIRMED_BYTES_MAX {
+            let mut state = lock(&self.state);
+            state.broker = Arc::downgrade(broker);
+            state.update(broker);
+            state.unconfirmed.add(end, owner(), (end.0 - start.0) as usize);
+            self.is_active.store(true, Relaxed);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn is_active(&self) -> bool {
+        self.is_active.load(Relaxed)
+    }
+
+    /// Returns the wait of the next change that `owner` asks for, if it must wait.
+    pub(crate) fn wait(&self, owner: QuotaOwner) -> Option<BoxFuture<()>> {
+        let mut state = lock(&self.state);
+        let broker = state.broker.upgrade()?;
+        state.update(&broker);
+        state.lines.retain(|_, line| Arc::strong_count(line) > 1);
+        if state.unconfirmed.weight() == 0 && state.lines.is_empty() {
+            self.is_active.store(false, Relaxed);
+        }
+        if !state.is_over_limit(&owner) && !state.lines.contains_key(&owner) {
+            return None;
+        }
+        let line = state.lines.entry(owner.clone()).or_default().clone();
+        Some(Box::pin(async move {
+            let _first = line.lock().await;
+            let is_over_limit = || {
+                let mut state = lock(&broker.backpressure.state);
+                state.update(&broker);
+                state.is_over_limit(&owner)
+            };
+            while is_over_limit() {
+                broker.clock.sleep(POLL_INTERVAL_MS).await;
+            }
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use skua_protocol::Command;
+    use skua_protocol::body::TopicConfig;
+    use skua_protocol::service::{Peer, Service};
+
+    use super::*;
+    use crate::test_broker::poll;
+    use crate::test_group::TestGroup;
+    use crate::test_peer::TestPeer;
+
+    fn agree(group: &mut TestGroup) {
+        for _ in 0..3 {
+            group.propose(0, false);
+            (1..3).for_each(|follower| group.talk(0, follower, usize::MAX));
+            group.dispatch(0);
+            group.hear(0);
+            group.due(0);
+        }
+    }
+
+    #[test]
+    fn only_the_user_who_is_far_ahead_of_the_replicas_waits() {
+        for replicas_copy in [true, false] {
+            let mut group = TestGroup::new(3, "mappedFileSizeCommitLog=33554432");
+            assert!(group.elect(0, &[0, 1, 2]));
+            agree(&mut group);
+            group.at(0).create_topic(TopicConfig::new("T", 1, 6));
+            let [eve, ann] = [(8, "eve"), (9, "ann")].map(|(id, user)| {
+                let peer = TestPeer::new(id);
+                peer.signed_by(user);
+                peer
+            });
+            let send = Command::request(&group.at(0).message("T", 0, ""));
+            let wait =
+                |group: &TestGroup, peer: &TestPeer| group.at(0).broker.backpressure(peer, &send);
+            let mut sent = 0;
+            let mut waiting = loop {
+                if let Some(waiting) = wait(&group, &eve) {
+                    break waiting;
+                }
+                drop(group.at(0).start(&eve, send.clone().with_body(vec![0; 1 << 20]).one_way()));
+                sent += 1;
+                assert!(sent < 20, "eve never waits");
+            };
+            assert!(sent >= 15 && wait(&group, &ann).is_none() && poll(&mut waiting).is_pending());
+            if replicas_copy {
+                agree(&mut group);
+            }
+            group.pass(if replicas_copy { POLL_INTERVAL_MS } else { STALL_MS + 1 });
+            group.due(0);
+            assert!(poll(&mut waiting).is_ready());
+            drop(waiting);
+            assert!(wait(&group, &eve).is_none() && !group.at(0).broker.backpressure.is_active());
+        }
+    }
+}
