@@ -19,6 +19,8 @@ use crate::cluster::ClusterBackend;
 
 /// How long a signature is not checked again. The brokers check each request anyway.
 const SIGNATURE_CACHE_TTL: Duration = Duration::from_secs(60);
+/// The same for the signature of a new call. Clients sign each second anew, so only a thief needs more.
+const NEW_CALL_CACHE_TTL: Duration = Duration::from_secs(2);
 /// Signatures that are kept; then all are forgotten.
 const CACHED_SIGNATURES_MAX: usize = 10_000;
 
@@ -42,9 +44,11 @@ impl RemoteAuthorizer {
         from: SocketAddr,
     ) -> BoxFuture<Result<(), GrpcError>> {
         let (signed, runtime) = (signed.cloned(), self.cluster.runtime().clone());
+        let is_new_call = signed.is_some() && age == SignatureAge::Recent;
+        let ttl = if is_new_call { NEW_CALL_CACHE_TTL } else { SIGNATURE_CACHE_TTL };
         let is_checked = lock(&self.checked)
             .get(&(signed.clone(), from.ip()))
-            .is_some_and(|at| runtime.elapsed(*at) < SIGNATURE_CACHE_TTL);
+            .is_some_and(|at| runtime.elapsed(*at) < ttl);
         if is_checked && self.cluster.why_unchecked().is_none() {
             return Box::pin(std::future::ready(Ok(())));
         }
