@@ -37,6 +37,7 @@ use serde_json::{Value, json};
 use skua_acl::{ACCESS_KEY, Credentials, IpNetwork, is_placeholder};
 use skua_admin::console::{Account, ClusterMonitors, Console, QueryParams};
 use skua_cluster::failure::AdminError;
+use skua_protocol::names::shown;
 use skua_protocol::quota::{FairQuota, QuotaOwner, keeping, may_take};
 use skua_remoting::tls::{KeyFiles, ServerTls, ServerTlsOptions};
 use skua_remoting::{ClientOptions, ProxiedClient, RpcHook};
@@ -272,6 +273,9 @@ fn is_own(host: Option<&HeaderValue>, names: &[String]) -> bool {
 /// browsers to load nothing from other sites.
 async fn guarded(names: Arc<[String]>, request: Request, next: Next) -> Response {
     let changes = request.method() != axum::http::Method::GET;
+    let (client, path) = (request.extensions().get::<IpAddr>().copied(), request.uri().clone());
+    // A browser asks without a password first.
+    let has_password = request.headers().contains_key(header::AUTHORIZATION);
     let host = request.headers().get(header::HOST);
     let mut response = if !is_own(host, &names) {
         let cause = "the console does not have this name: start it with --name HOST \
@@ -282,6 +286,13 @@ async fn guarded(names: Arc<[String]>, request: Request, next: Next) -> Response
     } else {
         next.run(request).await
     };
+    let status = response.status();
+    if let Some(RefusalCause(cause)) = response.extensions().get()
+        && (status == StatusCode::FORBIDDEN || status == StatusCode::UNAUTHORIZED && has_password)
+    {
+        let (client, path) = (client.map(tracing::field::display), shown(path.path()));
+        tracing::warn!(client, ?path, cause = ?shown(cause), "the console has refused a request");
+    }
     let headers = response.headers_mut();
     for (name, value) in [
         (header::CONTENT_SECURITY_POLICY, CONTENT_SECURITY_POLICY),
@@ -294,8 +305,13 @@ async fn guarded(names: Arc<[String]>, request: Request, next: Next) -> Response
     response
 }
 
+/// Lets [`guarded`] log a refusal.
+#[derive(Clone)]
+struct RefusalCause(String);
+
 fn refusal(status: StatusCode, cause: String) -> Response {
-    (status, super::Json(json!({ "error": cause }))).into_response()
+    let body = super::Json(json!({ "error": cause }));
+    (status, Extension(RefusalCause(cause)), body).into_response()
 }
 
 /// The visitor's account, if there is one. `Err` if the header cannot be read.
