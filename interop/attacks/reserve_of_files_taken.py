@@ -1,5 +1,6 @@
 """A tenant fills the descriptors with signed connections. Each further connection is unsigned, so it counts for
-the address and evicts signed ones. None of these may keep a descriptor of the reserve for files."""
+the address and evicts signed ones. None of these may keep a descriptor of the reserve for files. Silent
+connections to the HTTP port may, but must not keep a health probe out."""
 from kit import *
 import resource, select
 
@@ -30,4 +31,10 @@ with server:
         connect()
         time.sleep(0.02)
     taken = lambda: sum(it >= LIMIT - RESERVE for it in descriptors())
-    verdict(until(lambda: taken() < RESERVE // 8), f"{taken()} of {RESERVE} descriptors of the reserve are in use")
+    is_free = until(lambda: taken() < RESERVE // 8)
+    print(f"{taken()} of {RESERVE} descriptors of the reserve are in use")
+    silent = []
+    for _ in range(400):
+        silent.append(Conn(HTTP, source="127.0.0.66"))
+        time.sleep(0.002)
+    verdict(is_free and http("/health")[0] == 200)

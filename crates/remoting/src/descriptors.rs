@@ -40,12 +40,19 @@ pub fn max() -> u64 {
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
+fn reserved() -> u64 {
+    (max() / RESERVED_FDS_DIVISOR).clamp(*RESERVED_FDS_RANGE.start(), *RESERVED_FDS_RANGE.end())
+}
+
+/// The most connections that a port for upkeep may have, if its new `socket` shows that descriptors are short.
+pub fn share_of_reserve(socket: &TcpStream) -> Option<usize> {
+    is_reserved(socket, ConnectionPurpose::Clients).then(|| reserved() as usize / 4)
+}
+
 /// Returns true if the descriptor of a new connection belongs to the reserve.
 fn is_reserved(socket: &impl AsRawFd, by: ConnectionPurpose) -> bool {
     let number = u64::try_from(socket.as_raw_fd()).unwrap_or(0);
-    let max = max();
-    let reserved =
-        (max / RESERVED_FDS_DIVISOR).clamp(*RESERVED_FDS_RANGE.start(), *RESERVED_FDS_RANGE.end());
+    let (max, reserved) = (max(), reserved());
     let kept = if by == ConnectionPurpose::Clients { reserved } else { reserved / 2 };
     number >= max.saturating_sub(kept)
 }

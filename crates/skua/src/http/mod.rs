@@ -226,14 +226,16 @@ async fn accept(listener: TcpListener, routes: Router, tls: Option<Arc<ServerTls
         };
         let (routes, places) = (routes.clone().layer(Extension(addr.ip())), open.clone());
         let (mut open, tls) = (lock(&open), tls.clone());
-        if open.len() >= CONNECTIONS_MAX {
+        let limit = descriptors::share_of_reserve(&socket)
+            .map_or(CONNECTIONS_MAX, |it| it.min(CONNECTIONS_MAX));
+        if let Some(excess) = open.len().checked_sub(limit) {
             let part = |(&id, (holder, _)): (&u64, &(QuotaOwner, AbortHandle))| QuotaUsage {
                 holder: holder.clone(),
                 amount: 1,
                 since: id,
                 id,
             };
-            for gone in evict(open.iter().map(part), room(CONNECTIONS_MAX as u64)) {
+            for gone in evict(open.iter().map(part), excess as u64 + room(limit as u64)) {
                 if let Some((_, task)) = open.remove(&gone.id) {
                     task.abort();
                 }
