@@ -46,7 +46,6 @@ use skua_tiered::TieredStore;
 
 use crate::address_warnings::AddressWarnings;
 use crate::audit_log::AuditLog;
-use crate::backpressure::Backpressure;
 use crate::client::{ConsumerRegistry, ProducerRegistry, PulledSubscriptions};
 use crate::clock::BrokerClock;
 use crate::cold_data::ColdDataFlowControl;
@@ -65,6 +64,7 @@ use crate::registration::RegisterBodyCache;
 use crate::replica_deletions::ReplicaReads;
 use crate::replica_set::ReplicaSetOptions;
 use crate::replication::Replication;
+use crate::request::backpressure::Backpressure;
 use crate::role::{RoleState, role_at_start};
 use crate::runtime::BrokerRuntime;
 use crate::settings::LiveSettings;

@@ -8,7 +8,6 @@
 
 mod address_warnings;
 mod audit_log;
-mod backpressure;
 mod broker;
 mod client;
 mod clock;

@@ -6,6 +6,7 @@ mod allocations;
 mod assignment;
 mod audit;
 mod auth;
+pub(crate) mod backpressure;
 mod bounds;
 mod clean;
 mod client;
