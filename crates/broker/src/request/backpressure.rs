@@ -7,12 +7,14 @@ use std::collections::HashMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
 
 use skua_protocol::quota::QuotaOwner;
 use skua_protocol::service::BoxFuture;
 use skua_protocol::sync::lock;
 use skua_protocol::{Millis, PhysicalOffset};
 use skua_store::Epoch;
+use tokio::sync::OwnedMutexGuard;
 
 use crate::broker::Broker;
 use crate::pending_records::PendingRecords;
@@ -41,9 +43,11 @@ struct BackpressureState {
     unconfirmed: PendingRecords<QuotaOwner>,
     /// The confirmed offset, and since when it has not moved, on the monotonic clock.
     progress: Option<(PhysicalOffset, Millis)>,
-    /// The waiting requests of a user take this lock in their order.
-    lines: HashMap<QuotaOwner, Arc<tokio::sync::Mutex<()>>>,
+    lines: HashMap<QuotaOwner, Line>,
 }
+
+/// The waiting requests of a user take this lock in their order.
+type Line = Arc<tokio::sync::Mutex<()>>;
 
 impl BackpressureState {
     fn update(&mut self, broker: &Broker) {
@@ -89,6 +93,30 @@ impl Backpressure {
 
     /// Returns the wait of the next change that `owner` asks for, if it must wait.
     pub(crate) fn wait(&self, owner: QuotaOwner) -> Option<BoxFuture<()>> {
+        let (broker, line) = self.line_of(&owner)?;
+        Some(Box::pin(async move {
+            let _first = line.lock().await;
+            while broker.backpressure.is_over_limit(&broker, &owner) {
+                broker.clock.sleep(POLL_INTERVAL_MS).await;
+            }
+        }))
+    }
+
+    /// Like [`wait`](Self::wait), for a job on its own thread. A short request can copy a long message there, long
+    /// after it has arrived. Keep the result until the job is counted.
+    pub(crate) fn block(&self, owner: &QuotaOwner) -> Option<OwnedMutexGuard<()>> {
+        let (broker, line) = self.line_of(owner)?;
+        let first = line.blocking_lock_owned();
+        while self.is_over_limit(&broker, owner) {
+            #[allow(clippy::disallowed_methods, reason = "no simulation writes that much at once")]
+            std::thread::sleep(Duration::from_millis(POLL_INTERVAL_MS as u64));
+            broker.clock.catch_up();
+        }
+        Some(first)
+    }
+
+    /// `None` if `owner` need not wait.
+    fn line_of(&self, owner: &QuotaOwner) -> Option<(Arc<Broker>, Line)> {
         let mut state = lock(&self.state);
         let broker = state.broker.upgrade()?;
         state.update(&broker);
@@ -96,21 +124,14 @@ impl Backpressure {
         if state.unconfirmed.weight() == 0 && state.lines.is_empty() {
             self.is_active.store(false, Relaxed);
         }
-        if !state.is_over_limit(&owner) && !state.lines.contains_key(&owner) {
-            return None;
-        }
-        let line = state.lines.entry(owner.clone()).or_default().clone();
-        Some(Box::pin(async move {
-            let _first = line.lock().await;
-            let is_over_limit = || {
-                let mut state = lock(&broker.backpressure.state);
-                state.update(&broker);
-                state.is_over_limit(&owner)
-            };
-            while is_over_limit() {
-                broker.clock.sleep(POLL_INTERVAL_MS).await;
-            }
-        }))
+        let must_wait = state.is_over_limit(owner) || state.lines.contains_key(owner);
+        must_wait.then(|| (broker, state.lines.entry(owner.clone()).or_default().clone()))
+    }
+
+    fn is_over_limit(&self, broker: &Broker, owner: &QuotaOwner) -> bool {
+        let mut state = lock(&self.state);
+        state.update(broker);
+        state.is_over_limit(owner)
     }
 }
 

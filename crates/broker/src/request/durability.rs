@@ -118,11 +118,18 @@ fn run(
     is_one_way: bool,
     work: impl FnOnce() -> ServiceOutcome,
 ) -> ServiceOutcome {
+    let backpressure = &broker.backpressure;
+    let is_writing_job = commit.may_block && commit.need == Need::Records;
+    let first =
+        (is_writing_job && backpressure.is_active()).then(|| backpressure.block(&peer.holder()));
     let start = broker.store.appended();
     let outcome = note(&mut commit, work);
-    if let Some(end) = commit.end {
-        broker.backpressure.count(broker, (start, end), || peer.holder());
+    // A send with `WAIT=false` does not tell the end of its record.
+    let unawaited = || matches!(commit.kind, WriteKind::Message).then(|| broker.store.appended());
+    if let Some(end) = commit.end.or_else(unawaited) {
+        backpressure.count(broker, (start, end), || peer.holder());
     }
+    drop(first);
     match outcome {
         ServiceOutcome::Reply(answer) => match await_commit(broker, commit, is_one_way, answer) {
             Wait::Ready(answer) => ServiceOutcome::Reply(answer),
