@@ -110,7 +110,11 @@ impl AuthorizingService {
                     }
                 }
                 let brokers = self.authorizer.brokers().map(|account| account.access_key());
-                if brokers.is_some() && brokers == self.authorizer.user_of(&request) {
+                // An address in the white list can name any account. It needs no entry while it is there.
+                if brokers.is_some()
+                    && brokers == self.authorizer.user_of(&request)
+                    && !self.authorizer.is_white(from.ip())
+                {
                     self.java_slaves.note(request.code, visitor, from.ip(), now);
                 }
                 let client = forwarded::client(&request).unwrap_or(from);
