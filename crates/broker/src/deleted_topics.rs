@@ -177,6 +177,11 @@ impl DeletedTopics {
         self.missed.load().names()
     }
 
+    /// Whether the record at this physical offset is of a topic that was deleted since.
+    pub(crate) fn covers(&self, topic: &str, offset: u64) -> bool {
+        lock(&self.deletions).get(topic).is_some_and(|deletion| offset < *deletion)
+    }
+
     /// Whether the master has announced a deletion of the topic that is missing here.
     pub(crate) fn is_missed(&self, topic: &str) -> bool {
         self.missed.load().position_of(topic) > 0

@@ -85,7 +85,13 @@ fn query_of<'a>(broker: &Broker, header: &'a QueryMessage) -> KeyQuery<'a> {
 }
 
 fn found_answer(broker: &Broker, user: Option<RetryUser>, mut found: KeyQueryResult) -> Command {
-    found.messages.retain(|bytes| !MessageReader::from(broker).is_hidden(bytes));
+    // The index keeps the keys of a deleted topic, and another tenant may have its name now.
+    let is_deleted = |record: Record<'_>| {
+        broker.tables.deleted_topics.covers(record.topic(), record.physical_offset() as u64)
+    };
+    found.messages.retain(|bytes| {
+        !MessageReader::from(broker).is_hidden(bytes) && !Record::parse(bytes).is_ok_and(is_deleted)
+    });
     if let Some(user) = user {
         found.messages.retain(|bytes| {
             Record::parse(bytes).is_ok_and(|record| user.may_read(record.properties()))

@@ -1,5 +1,6 @@
 use skua_protocol::body::TopicConfig;
 use skua_protocol::record::Message;
+use skua_protocol::request::DeleteTopicInBroker;
 
 use super::*;
 use crate::test_broker::TestBroker;
@@ -43,6 +44,16 @@ fn keys_and_unique_ids_and_tags_find_messages_of_their_topic() {
     assert_eq!(bodies(test.request(&query("a", 3))), ["T37", "T38", "T39"]);
     let tag = QueryMessage { index_type: Some("T".into()), ..query("tag", 2) };
     assert_eq!(bodies(test.request(&tag)), ["T38", "T39"]);
+}
+
+#[test]
+fn a_new_topic_does_not_find_the_messages_of_a_deleted_one() {
+    let test = with_messages();
+    assert_eq!(test.request(&DeleteTopicInBroker { topic: "T".into() }).code, 0);
+    test.create_topic(TopicConfig::new("T", 1, 6));
+    test.send("T", 0, "KEYS\u{1}a\u{2}", "new");
+    test.dispatch();
+    assert_eq!(bodies(test.request(&query("a", 10))), ["new"]);
 }
 
 #[test]
