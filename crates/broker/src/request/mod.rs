@@ -107,7 +107,8 @@ impl Service for Broker {
             return None;
         }
         // The first signature of a connection is not checked yet. A false name only makes its sender wait.
-        let owner = match (peer.holder(), request.fields.get(ACCESS_KEY)) {
+        let named = request.fields.get(ACCESS_KEY).or(peer.certified_user());
+        let owner = match (peer.holder(), named) {
             (QuotaOwner::Address(_), Some(user)) if self.authorizer.is_enabled() => {
                 QuotaOwner::User(user.into())
             }
