@@ -26,6 +26,9 @@ const POLL_INTERVAL_MS: i64 = 5;
 /// If nothing is confirmed for this time, a replica is away. Then no wait would help, and requests must get the
 /// answers that say so.
 const STALL_MS: i64 = 1000;
+/// A record counts for one or two such periods. A replica that catches up needs much longer for it, and clients
+/// wait for only 3 s.
+const EXPIRY_PERIOD_MS: i64 = 1200;
 
 #[derive(Default)]
 pub(crate) struct Backpressure {
@@ -43,6 +46,8 @@ struct BackpressureState {
     unconfirmed: PendingRecords<QuotaOwner>,
     /// The confirmed offset, and since when it has not moved, on the monotonic clock.
     progress: Option<(PhysicalOffset, Millis)>,
+    /// When the present period began, and the end of the log then.
+    period: Option<(Millis, PhysicalOffset)>,
     lines: HashMap<QuotaOwner, Line>,
 }
 
@@ -57,6 +62,10 @@ impl BackpressureState {
         }
         self.unconfirmed.remove_until(confirmed);
         let now = broker.clock.monotonic(broker.clock.now());
+        if let Some((_, end)) = self.period.take_if(|it| now.since(it.0) >= EXPIRY_PERIOD_MS) {
+            self.unconfirmed.remove_until(end);
+        }
+        self.period.get_or_insert_with(|| (now, broker.store.appended()));
         self.progress.take_if(|(offset, _)| *offset != confirmed);
         if now.since(self.progress.get_or_insert((confirmed, now)).1) > STALL_MS {
             self.unconfirmed = PendingRecords::default();
@@ -141,54 +150,55 @@ mod tests {
     use skua_protocol::body::TopicConfig;
     use skua_protocol::service::{Peer, Service};
 
-    use super::*;
     use crate::test_broker::poll;
     use crate::test_group::TestGroup;
     use crate::test_peer::TestPeer;
 
-    fn agree(group: &mut TestGroup) {
-        for _ in 0..3 {
-            group.propose(0, false);
-            (1..3).for_each(|follower| group.talk(0, follower, usize::MAX));
-            group.dispatch(0);
-            group.hear(0);
-            group.due(0);
-        }
-    }
-
     #[test]
     fn only_the_user_who_is_far_ahead_of_the_replicas_waits() {
-        for replicas_copy in [true, false] {
-            let mut group = TestGroup::new(3, "mappedFileSizeCommitLog=33554432");
+        const STEP_MS: i64 = 400;
+        for (replicas, steps) in [("copy", 1..=1), ("are away", 3..=3), ("catch up", 3..=6)] {
+            let mut group = TestGroup::new(3, "");
             assert!(group.elect(0, &[0, 1, 2]));
-            agree(&mut group);
+            for _ in 0..3 {
+                group.propose(0, false);
+                (1..3).for_each(|follower| group.talk(0, follower, 100));
+                group.dispatch(0);
+                group.hear(0);
+                group.due(0);
+            }
             group.at(0).create_topic(TopicConfig::new("T", 1, 6));
             let [eve, ann] = [(8, "eve"), (9, "ann")].map(|(id, user)| {
                 let peer = TestPeer::new(id);
                 peer.signed_by(user);
                 peer
             });
+            let broker = group.at(0).broker.clone();
             let send = Command::request(&group.at(0).message("T", 0, ""));
-            let wait =
-                |group: &TestGroup, peer: &TestPeer| group.at(0).broker.backpressure(peer, &send);
-            let mut sent = 0;
+            let (send, mut ends) = (send.with_body(vec![0; 60_000]).one_way(), Vec::new());
             let mut waiting = loop {
-                if let Some(waiting) = wait(&group, &eve) {
+                if let Some(waiting) = broker.backpressure(&*eve, &send) {
                     break waiting;
                 }
-                drop(group.at(0).start(&eve, send.clone().with_body(vec![0; 1 << 20]).one_way()));
-                sent += 1;
-                assert!(sent < 20, "eve never waits");
+                let answer = group.at(0).start(&eve, send.clone()).ok();
+                assert!(ends.len() < 400 && answer.iter().all(|it| it.code == 0), "{answer:?}");
+                ends.push(broker.store.appended());
             };
-            assert!(sent >= 15 && wait(&group, &ann).is_none() && poll(&mut waiting).is_pending());
-            if replicas_copy {
-                agree(&mut group);
+            assert!(ends.len() > 240 && broker.backpressure(&*ann, &send).is_none());
+            let mut step = 0;
+            while poll(&mut waiting).is_pending() && step < 10 {
+                match replicas {
+                    "copy" => group.at(0).store.confirm(broker.store.appended()),
+                    "catch up" => group.at(0).store.confirm(ends[step]),
+                    _ => {}
+                }
+                group.pass(STEP_MS);
+                group.due(0);
+                step += 1;
             }
-            group.pass(if replicas_copy { POLL_INTERVAL_MS } else { STALL_MS + 1 });
-            group.due(0);
-            assert!(poll(&mut waiting).is_ready());
+            assert!(steps.contains(&step), "{step} steps while the replicas {replicas}");
             drop(waiting);
-            assert!(wait(&group, &eve).is_none() && !group.at(0).broker.backpressure.is_active());
+            assert!(broker.backpressure(&*eve, &send).is_none());
         }
     }
 }
