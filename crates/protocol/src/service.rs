@@ -126,7 +126,8 @@ pub trait Service: Send + Sync + 'static {
     }
 
     /// Returns a wait if the sender of this request is too fast. The caller serves this request and the later ones
-    /// of the connection afterwards. It must poll the wait whenever it is woken, because others may wait behind it.
+    /// of the connection afterwards. The caller must not stop polling this future, because other requests of
+    /// the same user wait behind it.
     fn backpressure(&self, _peer: &dyn Peer, _request: &Command) -> Option<BoxFuture<()>> {
         None
     }

@@ -19,7 +19,8 @@ use crate::cluster::ClusterBackend;
 
 /// How long a signature is not checked again. The brokers check each request anyway.
 const SIGNATURE_CACHE_TTL: Duration = Duration::from_secs(60);
-/// The same for the signature of a new call. Clients sign each second anew, so only a thief needs more.
+/// How long the signature of a new call is not checked again. This time is short, because clients make a new
+/// signature each second, and a replaced password must soon be refused.
 const NEW_CALL_CACHE_TTL: Duration = Duration::from_secs(2);
 /// Signatures that are kept; then all are forgotten.
 const CACHED_SIGNATURES_MAX: usize = 10_000;

@@ -53,7 +53,7 @@ const EVICTION_SCAN_INTERVAL_MS: u64 = 100;
 /// All connections of the port.
 pub(crate) struct ConnectionTable {
     open: Mutex<HashMap<u64, Arc<Connection>>>,
-    /// Those with an unfinished TLS handshake.
+    /// The connections whose TLS handshake has not ended.
     handshakes: Mutex<HashMap<u64, Arc<Connection>>>,
     next: AtomicU64,
     /// Calls that have not ended.
